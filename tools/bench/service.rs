@@ -22,11 +22,15 @@ use self::series::Comparison;
 use self::turn::{Candidate, Offer};
 use crate::crowd::{SATURATING, Workload, deep};
 use crate::drive::commands::{CommandArgs, Counter, Syntax};
+use crate::drive::pattern::Commands;
 use crate::drive::{RATES_MAX, SESSIONS_MAX};
 use crate::environment::Environment;
 use crate::group::{GroupSettings, program_beside};
 use crate::report::Validity;
 use crate::settings::{GroupArgs, RATE_MAX, TurnArgs, distinct, within};
+
+/// No cluster takes less time for a command.
+const COMMAND_NS_MIN: u64 = 10;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("wait", |arg| arg.hide(true)))]
@@ -57,7 +61,7 @@ pub(crate) struct ServiceArgs {
     /// First number of the counter in --setup and --input, which is the letter n in braces [default: 1]
     #[arg(long, value_name = "NUMBER", requires = "input")]
     first_id: Option<u64>,
-    /// Encode this many commands for the full rate, if the input has a counter
+    /// Encode this many commands for the full rate, if a counter cannot be filled in during the run
     #[arg(long, value_name = "COMMANDS", default_value_t = 1_000_000)]
     distinct: u64,
     /// Also measure the latency at these numbers of commands per second, sent by one session
@@ -110,16 +114,20 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
         next: args.first_id.unwrap_or(1),
         is_asked_for: args.first_id.is_some(),
         commands: 0,
+        commands_max: 0,
         sessions: 1,
         stop,
     };
     let setup = args.setup.as_ref().map(|path| args.commands.load_lines(path, syntax, counter));
-    let setup = setup.transpose()?.unwrap_or_default();
+    let setup = setup.transpose()?.unwrap_or_default().into_list();
     let first_id = counter.next;
-    counter.commands = args.commands_wanted(plan.warm_up_ns + plan.measure_ns)?;
+    let length_ns = plan.warm_up_ns + plan.measure_ns;
+    counter.commands = args.commands_wanted(length_ns)?;
+    let at_full_rate = if args.no_full_rate { 0 } else { length_ns / COMMAND_NS_MIN };
+    counter.commands_max = counter.commands.max(at_full_rate);
     let commands = args.commands.load(syntax, counter)?;
     let has_counter = counter.next != first_id;
-    let bytes = commands.iter().map(Vec::len).sum::<usize>() / commands.len();
+    let bytes = commands.mean_bytes();
     let offers = args.offers(bytes)?;
     let program = settings.program.to_string_lossy().into_owned();
     let candidates =
@@ -213,7 +221,7 @@ impl ServiceArgs {
         schema: Option<&'a Schema>,
         codec: Codec,
         setup: &'a [Vec<u8>],
-        commands: &'a [Vec<u8>],
+        commands: &'a Commands,
         has_counter: bool,
     ) -> Result<Vec<Candidate<'a>>, Failure> {
         let own = Candidate {

@@ -80,14 +80,14 @@ fn line_that_is_no_command_of_the_service_is_named() {
 }
 
 #[test]
-fn counter_gives_each_command_a_new_id_or_says_that_it_ran_out() {
+fn counter_gives_each_command_a_new_id() {
     let folder = TempDir::new().unwrap();
     symlink(Example("ledger").path(), folder.path().join("ledger")).unwrap();
     fs::write(folder.path().join("load"), r#"{"Open":{"account":{n},"balance":1}}"#).unwrap();
     let line = "quorate-bench service --program ./ledger --nodes 1 --seconds 0.3 --warm-up-ms 0 --setup load --input load";
     let fixed = shell(folder.path(), &format!("{line} --rates 100 --no-full-rate --json"));
     assert!(out(&fixed).contains(r#""rejected":0.0"#), "{}{}", out(&fixed), err(&fixed));
-    let full = shell(folder.path(), &format!("{line} --distinct 2"));
+    let full = shell(folder.path(), &format!("{line} --distinct 2 --json"));
     let text = out(&full) + &err(&full);
-    assert!(text.contains("the ids repeated after 2 commands"), "{text}");
+    assert!(text.contains(r#""rejected":0.0"#) && !text.contains("ids repeated"), "{text}");
 }

@@ -4,6 +4,8 @@ use quorate::client::{Answer, Outcome, Refusal};
 use quorate::service::Rejection;
 use quorate::types::ClientSequence;
 
+use crate::drive::pattern::Commands;
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expected {
     /// The reply is the only command.
@@ -14,7 +16,7 @@ enum Expected {
 }
 
 pub(crate) struct Script {
-    commands: Vec<Vec<u8>>,
+    commands: Commands,
     next: usize,
     repeats: bool,
     expected: Expected,
@@ -31,15 +33,15 @@ impl Script {
     }
 
     /// Starts again after the last command.
-    pub(crate) fn repeated(commands: Vec<Vec<u8>>, allows_rejections: bool) -> Self {
+    pub(crate) fn repeated(commands: impl Into<Commands>, allows_rejections: bool) -> Self {
         let expected =
             if allows_rejections { Expected::AppliedOrRejected } else { Expected::Applied };
         Self { repeats: true, expected, ..Self::once(commands) }
     }
 
-    pub(super) fn once(commands: Vec<Vec<u8>>) -> Self {
+    pub(super) fn once(commands: impl Into<Commands>) -> Self {
         Self {
-            commands,
+            commands: commands.into(),
             next: 0,
             repeats: false,
             expected: Expected::Applied,
@@ -58,7 +60,7 @@ impl Script {
         let command = self.commands.get(self.next).ok_or(Refusal::BackPressured)?;
         let sequence = send(command)?;
         self.next += 1;
-        if self.next == self.commands.len() && self.repeats {
+        if self.next == self.commands.count() && self.repeats {
             self.next = 0;
             self.has_wrapped = true;
         }
@@ -68,7 +70,9 @@ impl Script {
     #[inline]
     pub(super) fn accepts(&mut self, answer: &Answer<'_>) -> bool {
         match answer.outcome {
-            Outcome::Applied => self.expected != Expected::Echo || answer.reply == self.commands[0],
+            Outcome::Applied => {
+                self.expected != Expected::Echo || Some(answer.reply) == self.commands.get(0)
+            }
             Outcome::Rejected { code } if code < Rejection::ENGINE => {
                 self.rejected += 1;
                 self.expected == Expected::AppliedOrRejected

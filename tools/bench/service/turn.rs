@@ -14,6 +14,7 @@ use super::observers::{Observed, observe};
 use crate::crowd::{Crowd, Script, Workload, wait_for_final_level};
 use crate::distribution::Distribution;
 use crate::drive::generator::Generator;
+use crate::drive::pattern::Commands;
 use crate::drive::tally::Pace;
 use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings, output_addresses};
@@ -40,7 +41,7 @@ pub(super) struct Candidate<'a> {
     pub(super) schema: Option<&'a Schema>,
     pub(super) codec: Codec,
     pub(super) setup: &'a [Vec<u8>],
-    pub(super) commands: &'a [Vec<u8>],
+    pub(super) commands: &'a Commands,
     /// The commands have ids from `{n}`, which must not repeat.
     pub(super) has_counter: bool,
     /// The stream that a subscriber reads.
@@ -102,12 +103,12 @@ impl Candidate<'_> {
         match offer {
             Offer::Full(load) => {
                 let mut crowd = Crowd::open(node, load, None, stop)?;
-                crowd.script = Script::repeated(self.commands.to_vec(), self.allows_rejections);
+                crowd.script = Script::repeated(self.commands.clone(), self.allows_rejections);
                 let turn = watch(&mut || saturate(&mut crowd, plan, stop));
                 if !(self.has_counter && crowd.script.has_wrapped) {
                     return turn;
                 }
-                let count = self.commands.len();
+                let count = self.commands.count();
                 let why = format!(
                     "the ids repeated after {count} commands; raise --distinct, or lower --seconds"
                 );
@@ -119,7 +120,7 @@ impl Candidate<'_> {
                 let mut config = ClientConfig::of(node);
                 (config.in_flight_max, config.timeout) = (in_flight, TIMEOUT);
                 config.shared_memory = false;
-                let mut generator = Generator::new(self.commands.to_vec(), TIMEOUT);
+                let mut generator = Generator::new(self.commands.clone(), TIMEOUT);
                 generator.open(&config, self.codec, stop)?;
                 let pace = Pace { rate, warm_up_ns: plan.warm_up_ns, measure_ns: plan.measure_ns };
                 watch(&mut || {

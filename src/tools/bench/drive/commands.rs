@@ -14,6 +14,7 @@ use quorate_machine::service::ServiceKind;
 use quorate_runtime::terminal::complain;
 
 use super::fix_session;
+use super::pattern::{Commands, Stretch};
 use crate::bench::limits::within;
 use crate::codec::Codec;
 use crate::failure::Failure;
@@ -21,10 +22,14 @@ use crate::input::{self, is_binary};
 use crate::json_input::LINE_BYTES_MAX;
 use crate::protocols::nasdaq;
 
-/// Most memory for the commands of `--input`, which are all loaded before the run.
+/// Most memory for the commands of `--input`.
 pub(super) const INPUT_BYTES_MAX: usize = 1 << 30;
 /// A short input with a counter is encoded this many commands at a time, because starting a parser is slow.
 const CHUNK_COMMANDS: usize = 4096;
+/// The search for patterns may encode this many commands, or as many as it saves.
+const PROBED_COMMANDS: u64 = 100_000;
+/// A larger input repeats too rarely to gain from patterns.
+const PATTERN_TEXT_BYTES_MAX: usize = 1 << 20;
 const FIRST_PROGRESS: Duration = Duration::from_secs(1);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -76,6 +81,8 @@ pub struct Counter<'a> {
     /// The user has chosen the first number.
     pub is_asked_for: bool,
     pub commands: u64,
+    /// A run that has no fixed rate gets up to this many, if they need not be encoded singly.
+    pub commands_max: u64,
     /// The sessions that take turns at sending them.
     pub sessions: usize,
     pub stop: &'a AtomicBool,
@@ -90,21 +97,26 @@ struct Numbers {
     taken: i128,
 }
 
-type Commands = Result<Vec<Vec<u8>>, Failure>;
+type Encoded = Result<Vec<Vec<u8>>, Failure>;
 /// It may have to ask the cluster, so it is called only for an input that needs it.
 type AskSyntax<'a> = &'a mut dyn FnMut() -> Result<Syntax, Failure>;
 
 impl CommandArgs {
     /// Returns at least one command.
-    pub fn load(&self, syntax: AskSyntax<'_>, counter: &mut Counter<'_>) -> Commands {
+    pub fn load(
+        &self,
+        syntax: AskSyntax<'_>,
+        counter: &mut Counter<'_>,
+    ) -> Result<Commands, Failure> {
         match (&self.payload_file, &self.input) {
-            (Some(path), _) => {
-                whole_file(path).map(|one| vec![one]).map_err(|why| Failure::usage(why).at(path))
-            }
+            (Some(path), _) => whole_file(path)
+                .map(|one| vec![one].into())
+                .map_err(|why| Failure::usage(why).at(path)),
             (_, Some(path)) => self.load_lines(path, syntax, counter),
             (None, None) => {
                 within("--payload", self.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
-                Ok(vec![(0..self.payload).map(|index| (index % 251) as u8).collect()])
+                Ok(vec![(0..self.payload).map(|index| (index % 251) as u8).collect::<Vec<_>>()]
+                    .into())
             }
         }
     }
@@ -115,7 +127,7 @@ impl CommandArgs {
         path: &Path,
         syntax: AskSyntax<'_>,
         counter: &mut Counter<'_>,
-    ) -> Commands {
+    ) -> Result<Commands, Failure> {
         let text = read_text(path).map_err(|why| Failure::usage(why).at(path))?;
         let syntax = match self.format {
             Format::Text if !text.trim_ascii().is_empty() => syntax()?.settle(path, &text),
@@ -124,17 +136,19 @@ impl CommandArgs {
         };
         let takes_bytes = matches!(syntax, Syntax::Service(codec) if codec.is_assumed());
         let commands = if placeholder(&text).is_none() {
-            syntax.encode(path, &text)?
+            Commands::from(syntax.encode(path, &text)?)
         } else if takes_bytes && !counter.is_asked_for {
             // Any bytes are a valid command of such a service, and earlier releases sent them unchanged.
             complain(
                 &"warning: this service takes bytes, so {n} is a counter only with --first-id",
             );
-            syntax.encode(path, &text)?
+            Commands::from(syntax.encode(path, &text)?)
+        } else if let Some(commands) = counter.fit(syntax, path, &text)? {
+            commands
         } else {
-            counter.encode(syntax, path, &text)?
+            Commands::from(counter.encode(syntax, path, &text)?)
         };
-        if commands.is_empty() {
+        if commands.count() == 0 {
             return Err(Failure::usage("contains no command").at(path));
         }
         Ok(commands)
@@ -142,13 +156,75 @@ impl CommandArgs {
 }
 
 impl Counter<'_> {
-    /// Encodes everything before the run, because parsing would limit its rate and add to its latencies.
-    fn encode(&mut self, syntax: Syntax, path: &Path, text: &[u8]) -> Commands {
+    /// Only one session's commands keep their order, so a reference must stay in its session.
+    fn copies(&self, text: &[u8]) -> usize {
+        if distances(text).any(|back| back > 0) { self.sessions } else { 1 }
+    }
+
+    fn encode_filled(&self, syntax: Syntax, path: &Path, text: &[u8]) -> Encoded {
+        if self.stop.load(Ordering::Relaxed) {
+            return Err(Failure::interrupted());
+        }
+        let hint = format!("{{n}} counts from {}; --first-id changes that", self.next);
+        syntax.encode(path, text).map_err(|it| it.hint(&hint))
+    }
+
+    /// Finds patterns for the commands, if the input has any and they save work.
+    fn fit(
+        &mut self,
+        syntax: Syntax,
+        path: &Path,
+        text: &[u8],
+    ) -> Result<Option<Commands>, Failure> {
+        let step = distances(text).filter(|back| *back == 0).count() as u64;
+        if step == 0 || self.commands_max == 0 || text.len() > PATTERN_TEXT_BYTES_MAX {
+            return Ok(None);
+        }
+        let first = self.next;
+        let copies = self.copies(text);
+        let width = copies as u64;
+        let filled = |pass: u64| {
+            let mut numbers = Numbers::new(first, text, (pass % width) as usize, copies);
+            numbers.taken = i128::from(pass / width * step);
+            numbers.fill(text, 1)
+        };
+        let lines = self.encode_filled(syntax, path, &filled(0))?.len();
+        let passes_of =
+            |commands: u64| commands.div_ceil(width * lines.max(1) as u64).max(1) * width;
+        let needed = passes_of(self.commands);
+        let wanted = passes_of(self.commands_max).min((u64::MAX - first) / step);
+        let mut budget = passes_of(self.commands.max(PROBED_COMMANDS));
+        budget = budget.min((INPUT_BYTES_MAX / text.len()) as u64);
+        let mut stretches = Vec::new();
+        let mut start = 0;
+        'stretches: while start < wanted && budget > 0 {
+            let passes = start..Stretch::end(&(start..wanted), filled);
+            let mut probes = Vec::new();
+            for pass in Stretch::probes(&passes) {
+                budget = budget.saturating_sub(1);
+                match self.encode_filled(syntax, path, &filled(pass)) {
+                    Ok(commands) if commands.len() == lines => probes.push((pass, commands)),
+                    Err(failure) if pass < needed => return Err(failure),
+                    // The run may never reach a number that is too large for its field.
+                    _ => break 'stretches,
+                }
+            }
+            let Some(stretch) = Stretch::fit(passes, step, &probes) else { break };
+            start = stretch.passes.end;
+            stretches.push(stretch);
+        }
+        if start < needed {
+            return Ok(None);
+        }
+        self.next = first + start * step;
+        Ok(Some(Commands::of_stretches(stretches, copies)))
+    }
+
+    /// Without patterns, everything is encoded before the run. Parsing would limit its rate and add to its latencies.
+    fn encode(&mut self, syntax: Syntax, path: &Path, text: &[u8]) -> Encoded {
         let wanted = self.commands as usize;
         let first = self.next;
-        let hint = format!("{{n}} counts from {first}; --first-id changes that");
-        // Only one session's commands keep their order, so a reference must stay in its session.
-        let copies = if distances(text).any(|back| back > 0) { self.sessions } else { 1 };
+        let copies = self.copies(text);
         let share = wanted.div_ceil(copies);
         // A file of orders may have a title, which is valid only at its start.
         let is_book = matches!(syntax, Syntax::Service(codec) if codec.is_book());
@@ -156,12 +232,7 @@ impl Counter<'_> {
         let mut all = Vec::new();
         for copy in 0..copies {
             let mut numbers = Numbers::new(first, text, copy, copies);
-            let mut encode = |passes| {
-                if self.stop.load(Ordering::Relaxed) {
-                    return Err(Failure::interrupted());
-                }
-                syntax.encode(path, &numbers.fill(text, passes)).map_err(|it| it.hint(&hint))
-            };
+            let mut encode = |passes| self.encode_filled(syntax, path, &numbers.fill(text, passes));
             // The first pass is alone, so that an error has the line number of the file.
             let mut commands = encode(1)?;
             let per_pass = commands.len();
@@ -182,7 +253,9 @@ impl Counter<'_> {
                     complain(&format_args!("encoding commands before the run: {done} of {wanted}"));
                 }
             }
-            self.next = numbers.at(numbers.taken);
+            if copy + 1 == copies {
+                self.next = numbers.at(numbers.taken);
+            }
             if copies == 1 {
                 return Ok(commands);
             }
@@ -309,7 +382,7 @@ impl Syntax {
         Self::Service(codec)
     }
 
-    fn encode(self, path: &Path, text: &[u8]) -> Commands {
+    fn encode(self, path: &Path, text: &[u8]) -> Encoded {
         if let Self::Service(service) = self
             && (service.is_book() || service.has_text_form())
             && !is_binary(text)
@@ -349,10 +422,17 @@ impl Syntax {
 mod tests {
     use super::*;
 
-    fn counted(text: &str, commands: u64, sessions: usize, is_stopped: bool) -> Commands {
+    fn counted(text: &str, commands: u64, sessions: usize, is_stopped: bool) -> Encoded {
         let raw = Syntax::Service(Codec::BuiltIn(ServiceKind::Echo));
         let stop = &AtomicBool::new(is_stopped);
-        let mut counter = Counter { next: 7, is_asked_for: true, commands, sessions, stop };
+        let mut counter = Counter {
+            next: 7,
+            is_asked_for: true,
+            commands,
+            commands_max: commands,
+            sessions,
+            stop,
+        };
         counter.encode(raw, Path::new("load"), text.as_bytes())
     }
 
@@ -362,6 +442,31 @@ mod tests {
         assert_eq!(encode("+{n}\n-{n-1}\n"), b"+7,+8,-7,-8,+9,+10");
         assert_eq!(encode("{n-1}>{n}\n"), b"5>7,6>8,7>9,8>10,9>11,10>12");
         assert_eq!(encode("a{n}\nb{n}\n"), b"a7,b8,a9,b10,a11,b12");
+    }
+
+    #[test]
+    fn patterns_give_the_encoded_commands_and_far_more() {
+        let stop = &AtomicBool::new(false);
+        let path = Path::new("load");
+        for (syntax, text) in [
+            (Syntax::Fix, "35=D|11={n}\n35=F|11=C{n}|41={n-9}\n"),
+            (Syntax::Ouch, "Enter token=A{n} side=B shares={n} symbol=ACME price=1\n"),
+        ] {
+            let counter = || Counter {
+                next: 1,
+                is_asked_for: true,
+                commands: 3000,
+                commands_max: 1 << 33,
+                sessions: 3,
+                stop,
+            };
+            let mut fitted = counter().fit(syntax, path, text.as_bytes()).unwrap().unwrap();
+            assert!(fitted.count() >= u32::MAX as usize);
+            let encoded = counter().encode(syntax, path, text.as_bytes()).unwrap();
+            for (place, command) in encoded.iter().enumerate() {
+                assert_eq!(fitted.get(place), Some(&command[..]));
+            }
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use quorate_runtime::ClientConfig;
 
 use super::link::{Link, Replies, Session, connect};
 use super::measured::{Effort, Measured};
+use super::pattern::Commands;
 use super::tally::{Pace, Tally};
 use crate::codec::Codec;
 use crate::failure::Failure;
@@ -21,7 +22,7 @@ const CLOSE_NS: u64 = Nanos::SECOND;
 /// Open sessions, which are closed on drop.
 pub struct Generator {
     pub(super) links: Vec<Box<dyn Link>>,
-    pub(super) commands: Vec<Vec<u8>>,
+    pub(super) commands: Commands,
     /// The places of the atomic batches among the commands.
     pub(super) batches: BTreeSet<usize>,
     /// Commands sent at earlier rates. The next rate continues the input from there.
@@ -32,10 +33,10 @@ pub struct Generator {
 }
 
 impl Generator {
-    pub fn new(commands: Vec<Vec<u8>>, timeout: Duration) -> Self {
+    pub fn new(commands: impl Into<Commands>, timeout: Duration) -> Self {
         Self {
             links: Vec::new(),
-            commands,
+            commands: commands.into(),
             batches: BTreeSet::new(),
             sent: 0,
             timeout_ns: timeout.as_nanos() as u64,
@@ -121,8 +122,9 @@ impl Generator {
             let now = SystemClock.now();
             let mut taken = Ok(true);
             let queued = tally.send_due(index, now.since(start), |number, due_ns| {
-                let place = (*sent + number) as usize % commands.len();
-                taken = link.send(&commands[place], batches.contains(&place), start.plus(due_ns));
+                let place = (*sent + number) as usize % commands.count();
+                let Some(command) = commands.get(place) else { return false };
+                taken = link.send(command, batches.contains(&place), start.plus(due_ns));
                 matches!(taken, Ok(true))
             });
             taken?;

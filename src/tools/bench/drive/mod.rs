@@ -9,6 +9,7 @@ mod lineage;
 mod link;
 pub mod measured;
 mod ouch_session;
+pub mod pattern;
 mod recording;
 mod setup;
 pub mod tally;
@@ -46,7 +47,7 @@ pub fn run(args: &DriveArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let rates: Vec<_> = tallies.iter().map(|tally| tally.pace.rate).collect();
     let seconds = (tallies[0].pace.measure_ns / 1_000_000) as f64 / 1e3;
     let sessions = generator.links.len();
-    let bytes = generator.commands.iter().map(Vec::len).sum::<usize>() / generator.commands.len();
+    let bytes = generator.commands.mean_bytes();
     let pace = if args.replay.is_some() { "of a recording" } else { "at each rate" };
     show(&spelled(&format!(
         "quorate-bench drive: {bytes}-byte commands, open loop, {seconds} s {pace}\n"

@@ -81,6 +81,7 @@ pub(super) fn connect(
         next: args.first_id.unwrap_or(by_clock),
         is_asked_for: args.first_id.is_some(),
         commands,
+        commands_max: commands,
         sessions: args.sessions,
         stop,
     };
