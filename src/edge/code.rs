@@ -9,7 +9,9 @@
 
 use std::collections::BTreeSet;
 
-use super::report::{Checkout, CheckoutState, Commit, ERROR_BYTES_MAX, EdgeReport, RUNNING_MAX};
+use super::report::{
+    CertificateProblem, Checkout, CheckoutState, Commit, EdgeReport, RUNNING_MAX, error_line,
+};
 use quorate_base::frame::locations::{Body, Record, RecordId};
 use quorate_base::types::{Nanos, Position};
 
@@ -49,6 +51,7 @@ pub struct EdgeCode {
     /// The modules that have been restarted to catch up. `None` while the operator's requests do that.
     restarted: Option<BTreeSet<RecordId>>,
     checkout: Checkout,
+    certificate: Option<CertificateProblem>,
     modules: Vec<ModuleStart>,
     connection: Connection,
 }
@@ -91,11 +94,13 @@ impl EdgeCode {
 
     /// Takes the latest result of checking a commit out.
     pub fn checked_out(&mut self, mut checkout: Checkout) {
-        checkout.error = checkout.error.replace(char::is_control, " ");
-        while checkout.error.len() > ERROR_BYTES_MAX {
-            checkout.error.pop();
-        }
+        checkout.error = error_line(&checkout.error);
         self.checkout = checkout;
+    }
+
+    /// Takes the latest verdict on the certificate for panels, which travels in the same report.
+    pub fn certificate_checked(&mut self, problem: Option<CertificateProblem>) {
+        self.certificate = problem;
     }
 
     /// Takes the supervisor's list of the modules that run, or that it has tried to start.
@@ -129,6 +134,7 @@ impl EdgeCode {
             without_code: count(self.modules.iter().filter(|module| module.lacks_code).count()),
             awaiting_reload: count(self.awaiting_reload().count()),
             copied,
+            certificate: self.certificate.clone(),
         };
         if self.connection.reported.as_ref() == Some(&report) {
             return None;
@@ -161,6 +167,7 @@ mod tests {
     use zerocopy::FromZeros;
 
     use super::*;
+    use crate::report::ERROR_BYTES_MAX;
     use quorate_base::frame::locations::{LocationRecord, Ordered, Text};
 
     fn text<const N: usize>(text: &str) -> Text<N> {

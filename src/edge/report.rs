@@ -1,4 +1,4 @@
-//! What an edge tells the leader about its code and its copy of the log. It is never logged.
+//! What an edge tells the leader about its code, its certificate and its copy of the log. It is never logged.
 
 use zerocopy::little_endian::U16;
 use zerocopy::{FromBytes, IntoBytes};
@@ -39,6 +39,46 @@ pub struct Checkout {
     pub error: String,
 }
 
+/// What is wrong with the certificate that an edge shows to panels.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CertificateProblem {
+    /// Panels cannot connect. Otherwise the text is a warning.
+    pub is_rejected: bool,
+    text: String,
+}
+
+impl CertificateProblem {
+    /// Shortens `text` to what a report can carry.
+    #[must_use]
+    pub fn new(is_rejected: bool, text: &str) -> Self {
+        Self { is_rejected, text: error_line(text) }
+    }
+
+    /// The explanation for an operator.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    fn line(&self) -> String {
+        format!("{}{}", if self.is_rejected { '!' } else { '?' }, self.text)
+    }
+
+    fn read(line: &str) -> Result<Self, EdgeFrameError> {
+        let text = line.strip_prefix(['!', '?']).filter(|text| error_line(text) == *text);
+        Ok(Self::new(line.starts_with('!'), text.ok_or(EdgeFrameError("certificate"))?))
+    }
+}
+
+/// Makes `text` fit one line of a report.
+pub(super) fn error_line(text: &str) -> String {
+    let mut line = text.replace(char::is_control, " ");
+    while line.len() > ERROR_BYTES_MAX {
+        line.pop();
+    }
+    line
+}
+
 /// An edge's report. The leader invites it from feature level 8.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct EdgeReport {
@@ -52,6 +92,8 @@ pub struct EdgeReport {
     pub awaiting_reload: u16,
     /// The end of the edge's copy of the log. `None` if it keeps none.
     pub copied: Option<Position>,
+    /// `None` also if the edge serves no panels.
+    pub certificate: Option<CertificateProblem>,
 }
 
 impl EdgeReport {
@@ -60,12 +102,16 @@ impl EdgeReport {
         (self.checkout.state as u8, self.copied.map_or(0, |end| end.0 + 1))
     }
 
-    /// The two counts follow the header. The commit, the error and each running commit then take one line.
+    /// The two counts follow the header. The commit, the error, the certificate's problem and each running
+    /// commit then take one line.
     pub(super) fn append(&self, head: HandoffFrame, to: &mut Vec<u8>) {
         to.extend_from_slice(head.as_bytes());
         to.extend(self.without_code.to_le_bytes());
         to.extend(self.awaiting_reload.to_le_bytes());
-        let mut lines = vec![self.checkout.commit.as_str(), self.checkout.error.as_str()];
+        let certificate =
+            self.certificate.as_ref().map(CertificateProblem::line).unwrap_or_default();
+        let mut lines =
+            vec![self.checkout.commit.as_str(), self.checkout.error.as_str(), certificate.as_str()];
         lines.extend(self.running.iter().map(Commit::as_str));
         to.extend(lines.join("\n").bytes());
     }
@@ -86,6 +132,10 @@ impl EdgeReport {
         let commit = lines.next().and_then(Commit::new).ok_or(EdgeFrameError("commit"))?;
         let fits = |line: &&str| line.len() <= ERROR_BYTES_MAX && !line.contains(char::is_control);
         let error = lines.next().filter(fits).ok_or(EdgeFrameError("error"))?.to_owned();
+        let certificate = match lines.next().ok_or(EdgeFrameError("certificate"))? {
+            "" => None,
+            line => Some(CertificateProblem::read(line)?),
+        };
         let running: Option<Vec<_>> = lines.map(Commit::new).collect();
         Ok(Self {
             checkout: Checkout { commit, state, error },
@@ -95,6 +145,7 @@ impl EdgeReport {
             without_code: counts[0].get(),
             awaiting_reload: counts[1].get(),
             copied: head.number.get().checked_sub(1).map(Position),
+            certificate,
         })
     }
 }

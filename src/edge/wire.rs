@@ -533,6 +533,7 @@ mod tests {
             },
             running: vec![text("cd"), text("ef")],
             without_code: 1,
+            certificate: Some(crate::CertificateProblem::new(true, "old")),
             awaiting_reload: 2,
             copied: Some(Position(0)),
         };

@@ -12,13 +12,16 @@ const FETCH: &str = "remove that cause on the edge's host; the edge tries again 
 const RELOAD: &str = "run `quorate location reset LOCATION HEAD --reload`";
 const CONNECT: &str = "check that the edge runs, and read its output";
 
-/// Returns one check for each location that has had an edge.
+/// Checks the code of each location that has had an edge, and then the certificates.
 pub(super) fn checks(settings: &Settings) -> Vec<Check> {
     if settings.edge.listen.is_none() {
         return Vec::new();
     }
     match settings.node.admin_socket.ask(&Request::Edges(None), Route::Leader) {
-        Ok(Ok(answer)) => read_or_default::<Edges>(&answer).edges.iter().map(judge).collect(),
+        Ok(Ok(answer)) => {
+            let all: Edges = read_or_default(&answer);
+            all.edges.iter().map(judge).chain(super::edge_certificates::checks(&all)).collect()
+        }
         _ => vec![Check::unknown(NAME, "the leader does not answer, or runs an older release")],
     }
 }

@@ -7,6 +7,7 @@ mod catch_up;
 mod clock_sync;
 mod cpu_quota;
 mod diagnose;
+mod edge_certificates;
 mod edge_code;
 pub mod host;
 mod local;

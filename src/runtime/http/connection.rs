@@ -44,6 +44,8 @@ const TLS_HANDSHAKE: u8 = 0x16;
 pub(super) trait Routes: 'static {
     async fn route(&self, request: &Request) -> Response;
     async fn certificate(&self, hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>>;
+    /// Learns how a handshake with that certificate has ended.
+    fn shook_hands(&self, _: &std::io::Result<TlsStream<TcpStream>>) {}
     /// Runs once a second.
     async fn refresh(&self);
     fn count(&self, refusal: Refusal);
@@ -71,7 +73,9 @@ pub(super) async fn serve(context: &impl Routes, stream: TcpStream, peer: Socket
 async fn handshake(context: &impl Routes, stream: TcpStream) -> Option<Box<TlsStream<TcpStream>>> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
     let config = context.certificate(&start.client_hello()).await?;
-    start.into_stream(config).await.ok().map(Box::new)
+    let ended = start.into_stream(config).await;
+    context.shook_hands(&ended);
+    ended.ok().map(Box::new)
 }
 
 async fn serve_requests(

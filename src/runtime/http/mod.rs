@@ -3,6 +3,7 @@
 //!
 //! The server has its own thread. It reads the shared counters, and reaches the control thread only through [`bridge`].
 
+mod acceptance;
 mod admin;
 pub(crate) mod bridge;
 mod connection;

@@ -321,3 +321,36 @@ fn panel_reloads_without_the_cluster_and_follows_a_failover_and_a_restore() {
     switch("edge", "off", "edge");
     assert_eq!(browser.errors(), [Value::Null; 0]);
 }
+
+#[test]
+fn doctor_reports_wrong_certificates_on_an_edge() {
+    if !installed("curl") {
+        return;
+    }
+    let mut room = Room::start();
+    let until = |room: &Room, verdict: &str, text: &str| {
+        eventually(text, || {
+            let report = out(&room.site.group.run(0, "doctor", &[]));
+            let fits = |line: &str| line.trim().starts_with(verdict) && line.contains(text);
+            report.lines().any(fits).then_some(()).ok_or(report)
+        });
+    };
+    let other = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
+    fs::write(room.certificate(), other.cert.pem() + &other.signing_key.serialize_pem()).unwrap();
+    until(&room, "note", "not valid for 127.0.0.1");
+
+    let trust = room.site.group.path().join("london/trust.pem");
+    room.curl("none")
+        .arg("--cacert")
+        .arg(&trust)
+        .arg(format!("https://{}", room.edge))
+        .output()
+        .unwrap();
+    until(&room, "finding", "all clients have rejected it");
+
+    let foreign = Group::found(1, "echo", SMALL);
+    fs::remove_file(&trust).unwrap();
+    assert!(foreign.run(0, "cert trust", &["--to", trust.to_str().unwrap()]).status.success());
+    room.site.start_edge(quorate());
+    until(&room, "finding", "rejects the leader's certificate");
+}

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 use super::provider;
@@ -84,6 +84,11 @@ impl Chain {
     pub(super) fn dns_names(&self) -> Vec<String> {
         let leaf = EndEntityCert::try_from(&self.leaf);
         leaf.map(|leaf| leaf.valid_dns_names().map(str::to_owned).collect()).unwrap_or_default()
+    }
+
+    pub(super) fn covers(&self, name: &ServerName<'_>) -> bool {
+        EndEntityCert::try_from(&self.leaf)
+            .is_ok_and(|leaf| leaf.verify_is_valid_for_subject_name(name).is_ok())
     }
 
     /// Checks what a node needs to start: an authority in the file issued the certificate, for

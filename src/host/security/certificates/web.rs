@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustls::ServerConfig;
+use rustls::pki_types::ServerName;
 use rustls::version::TLS13;
 
 use super::chain::Chain;
@@ -67,6 +68,12 @@ impl WebCertificate {
             return Err(ValidityError::NotForServers);
         }
         Ok(())
+    }
+
+    /// Whether the certificate is for this DNS name or IP address.
+    #[must_use]
+    pub fn covers(&self, host: &str) -> bool {
+        ServerName::try_from(host).is_ok_and(|name| self.leaf.covers(&name))
     }
 
     #[must_use]

@@ -1,5 +1,7 @@
 //! The answer to the admin command `edges`: what the leader knows about each location's edge.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 /// The locations that have had an edge.
@@ -9,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct Edges {
     /// One element for each location.
     pub edges: Vec<Edge>,
+    /// The edges and location clients that have rejected the leader's certificate in the last 10 seconds.
+    pub distrusted_by: Vec<IpAddr>,
 }
 
 /// The edge of one location.
@@ -26,6 +30,10 @@ pub struct Edge {
     pub copy_lag_bytes: Option<u64>,
     /// `None` if the edge is disconnected or cannot report.
     pub code: Option<ReportedCode>,
+    /// What the edge has reported about its certificate for panels.
+    pub certificate_problem: Option<String>,
+    /// That problem keeps panels from connecting.
+    pub certificate_rejected: bool,
 }
 
 /// The code that an edge has reported.

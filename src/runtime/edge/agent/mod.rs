@@ -296,6 +296,7 @@ impl EdgeAgent<'_> {
             }
             self.poll_supervisor(now);
             self.poll_clients(now);
+            self.code.certificate_checked(panels.certificate.lock().ok().and_then(|it| it.clone()));
             if let Some(text) = panels.notice.lock().ok().and_then(|mut notice| notice.take()) {
                 (self.tell)(&text);
             }

@@ -9,6 +9,7 @@ use quorate_base::frame::levels::Capability;
 use quorate_base::frame::locations::Kept;
 use quorate_base::types::Position;
 use quorate_edge::{CheckoutState, EdgeReport};
+use quorate_io::clock::SystemClock;
 
 impl LocationHandler {
     /// Asks the edges that can report to do so, once the cluster's feature level allows that.
@@ -33,7 +34,8 @@ impl LocationHandler {
         }
         let mut edges = self.edges(commit);
         edges.retain(|edge| only.is_none_or(|id| id == edge.location));
-        Ok(Response::Edges(Edges { edges }))
+        let peers = self.listener.as_ref().map(|it| it.refusals.distrust.peers(SystemClock.now()));
+        Ok(Response::Edges(Edges { edges, distrusted_by: peers.unwrap_or_default() }))
     }
 
     /// The locations that have had an edge, if this node leads. `commit` is its commit position.
@@ -56,12 +58,15 @@ impl LocationHandler {
         // An edge that cannot report shows its position by what it asks for.
         let requested = link.and_then(|link| self.copied.get(&link)).map(|[to, _]| *to);
         let copied = report.map_or(requested, |report| report.copied);
+        let certificate = report.and_then(|report| report.certificate.as_ref());
         Some(Edge {
             location: kept.record.head().id.to_string(),
             connected: link.is_some(),
             reload_id: kept.record.reload_id(),
             copy_lag_bytes: copied.map(|end| commit.0.saturating_sub(end.0)),
             code: report.map(|report| describe(report, self.masters.is_ready(place))),
+            certificate_problem: certificate.map(|it| it.text().to_owned()),
+            certificate_rejected: certificate.is_some_and(|it| it.is_rejected),
         })
     }
 }

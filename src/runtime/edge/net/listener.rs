@@ -18,6 +18,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use rustls::{ServerConfig, ServerConnection};
 
 use super::connection::{EdgeConnection, protocols};
+use super::distrust::Distrust;
 use super::panels::{PanelRequest, PanelView, Panels};
 use super::secret::{SignaturePurpose, is_valid_client};
 use crate::edge::api::fields::ledger_in;
@@ -31,7 +32,7 @@ use quorate_edge::{
     Instance, LinkId, LogPiece, ModuleCall, Pointed, Pointer, Rejected, Request, Response,
     SILENCE_NS, SnapshotMessage, Task, TaskReport,
 };
-use quorate_host::environment::tls::TlsStream;
+use quorate_host::environment::tls::{TlsFault, TlsStream};
 use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
 
@@ -145,6 +146,7 @@ pub(crate) struct Refusals {
     silent: AtomicU64,
     /// Too many other connections had not authenticated yet.
     crowded: AtomicU64,
+    pub(crate) distrust: Distrust,
 }
 
 impl Refusals {
@@ -154,6 +156,13 @@ impl Refusals {
                 .map(|count| count.load(Ordering::Relaxed));
         Rejections { unproven, garbage, silent, crowded }
     }
+}
+
+fn rejects_certificate(error: &io::Error) -> bool {
+    matches!(
+        error.get_ref().and_then(|it| it.downcast_ref::<TlsFault>()),
+        Some(TlsFault::Refuses(_))
+    )
 }
 
 fn count(refusals: &AtomicU64) {
@@ -450,7 +459,13 @@ impl EdgeListener {
                 Ok(Some(Ok(reported))) => news.extend(reported),
                 Ok(None) => break false,
                 Err(error) if error.kind() != io::ErrorKind::InvalidData => break true,
-                Ok(Some(Err(_))) | Err(_) => {
+                failed => {
+                    // A browser or a scanner offers none of our protocols.
+                    if failed.is_err_and(|error| rejects_certificate(&error))
+                        && caller.line.feature_level() > 0
+                    {
+                        self.refusals.distrust.record(now, caller.from);
+                    }
                     count(&self.refusals.garbage);
                     break true;
                 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod connection;
 pub(crate) mod connector;
+mod distrust;
 pub(crate) mod listener;
 pub(crate) mod panels;
 pub(crate) mod pinned_tls;

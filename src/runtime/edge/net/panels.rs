@@ -12,7 +12,9 @@ use crate::edge::api::requests::{ClientEnd, RequestEnd};
 use crate::edge::supervisor::ModuleStates;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
-use quorate_edge::{Ask, BEAT_NS, Change, ClientHello, EdgeFrame, LinkId, Side};
+use quorate_edge::{
+    Ask, BEAT_NS, CertificateProblem, Change, ClientHello, EdgeFrame, LinkId, Side,
+};
 
 /// The most requests of one credential in a second.
 pub(crate) const REQUESTS_PER_SECOND: u32 = 50;
@@ -29,6 +31,8 @@ pub(crate) struct PanelPort {
     listener: Mutex<Option<ListenerSender>>,
     /// A problem of an edge's server, for the agent to print.
     pub(crate) notice: Mutex<Option<String>>,
+    /// For the edge's report to the leader.
+    pub(crate) certificate: Mutex<Option<CertificateProblem>>,
 }
 
 impl PanelPort {

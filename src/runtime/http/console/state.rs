@@ -211,7 +211,7 @@ async fn locations(bridge: &Bridge, has_leader: bool) -> Result<Vec<ConsoleLocat
     // A request to a dead leader would delay the whole page.
     if has_leader && !locations.is_empty() {
         let answer = bridge.ask_and_wait(&viewer, &Route::Leader.line(&Request::Edges(None))).await;
-        let Edges { edges } = read_or_default(&answer.unwrap_or_default());
+        let Edges { edges, .. } = read_or_default(&answer.unwrap_or_default());
         for location in &mut locations {
             location.edge =
                 edges.iter().find(|edge| location.id.as_ref() == Some(&edge.location)).cloned();
