@@ -65,10 +65,7 @@ struct Curve {
 
 /// Runs the subcommand. Returns whether the saved run is valid.
 pub fn run(args: &ReportArgs) -> Result<bool, Failure> {
-    let mut run = Run::read(&args.dir.join(RUN_FILE))?;
-    let rounds = std::mem::take(&mut run.rounds).into_iter();
-    let curves = rounds.map(|(name, rounds)| Curve::read(&args.dir, name, rounds));
-    let curves = curves.collect::<Result<Vec<_>, _>>()?;
+    let (mut run, curves) = read(&args.dir)?;
     if !args.recorders.is_empty() {
         tail::explain(&mut run.tail, &args.recorders, None, None)?;
     }
@@ -83,9 +80,18 @@ pub fn run(args: &ReportArgs) -> Result<bool, Failure> {
     show(&stages(&run));
     show(&tail::to_text(&run.tail));
     if let Some(file) = &args.html {
-        fs::write(file, page(&run, &curves)).map_err(Failure::host("writing the page"))?;
+        fs::write(file, document(&title(&run), &body(&run, &curves)))
+            .map_err(Failure::host("writing the page"))?;
     }
     Ok(run.why.is_empty())
+}
+
+fn read(dir: &Path) -> Result<(Run, Vec<Curve>), Failure> {
+    let mut run = Run::read(&dir.join(RUN_FILE))?;
+    let rounds = std::mem::take(&mut run.rounds).into_iter();
+    let curves = rounds.map(|(name, rounds)| Curve::read(dir, name, rounds));
+    let curves = curves.collect::<Result<Vec<_>, _>>()?;
+    Ok((run, curves))
 }
 
 impl Curve {
@@ -155,7 +161,7 @@ fn parts(run: &Run) -> impl Iterator<Item = (&str, &str, [String; FIGURES.len()]
 fn stages(run: &Run) -> String {
     let line = |name: &str, figures: [&str; FIGURES.len()]| {
         let figures = figures.map(|figure| format!("{figure:>12}")).concat();
-        format!("{name:<20}{figures}\n")
+        format!("{name:<26}{figures}\n")
     };
     let rows = parts(run).map(|(subject, part, figures)| {
         line(&format!("  {subject} {part}"), figures.each_ref().map(String::as_str))
@@ -181,23 +187,37 @@ fn title(run: &Run) -> String {
     format!("{} {}", crate::program::spelled("quorate-bench"), run.command.join(" "))
 }
 
-/// The HTML page.
-fn page(run: &Run, curves: &[Curve]) -> String {
-    let title = title(run);
-    let why =
-        run.why.iter().map(|why| format!("<p class=\"invalid\">INVALID: {}</p>\n", escape(why)));
-    let charts: String = charts(run, curves).iter().map(Chart::to_svg).collect();
+/// A self-contained page around the HTML of `body`.
+pub fn document(title: &str, body: &str) -> String {
+    let title = escape(title);
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width\">\n<title>{title}</title>\n\
-         <style>\n{STYLE}</style></head>\n<body><h1>{title}</h1>\n{why}{}{}{}{charts}\
-         <h2>Settings</h2>\n{}<h2>Environment</h2>\n{}</body></html>\n",
+         <style>\n{STYLE}</style></head>\n<body><h1>{title}</h1>\n{body}</body></html>\n"
+    )
+}
+
+/// The run that is saved in `dir`, as a part of a page.
+pub fn section(dir: &Path) -> Result<String, Failure> {
+    let (run, curves) = read(dir)?;
+    Ok(format!("<p><code>{}</code></p>\n{}", escape(&title(&run)), body(&run, &curves)))
+}
+
+/// The banner for a reason why a run is invalid.
+pub fn invalid(why: &str) -> String {
+    format!("<p class=\"invalid\">INVALID: {}</p>\n", escape(why))
+}
+
+fn body(run: &Run, curves: &[Curve]) -> String {
+    let why = run.why.iter().map(|why| invalid(why));
+    let charts: String = charts(run, curves).iter().map(Chart::to_svg).collect();
+    format!(
+        "{why}{}{}{}{charts}<h2>Settings</h2>\n{}<h2>Environment</h2>\n{}",
         if curves.is_empty() { properties(&run.throughput) } else { table(curves) },
         stages_table(run),
         tail::to_html(&run.tail),
         properties(&run.settings),
         properties(&run.environment),
-        title = escape(&title),
         why = why.collect::<String>(),
     )
 }

@@ -38,6 +38,13 @@ impl Validity {
     /// Checks for interruption, a debug build, and CPU contention.
     pub fn of_host(environment: &Environment, stop: &AtomicBool) -> Self {
         let Self(mut why) = Self::of_build(stop);
+        why.extend(Self::of_cpus(environment).0);
+        Self(why)
+    }
+
+    /// Checks only for CPU contention.
+    pub fn of_cpus(environment: &Environment) -> Self {
+        let mut why = Vec::new();
         if let Some(found) = environment.disturbance() {
             let stolen = found.stolen;
             let others = found.others;
