@@ -61,7 +61,7 @@ impl<D: Disk> StoredMessages<D> {
             unread: Vec::new(),
         };
         for number in segments.into_iter().chain(fills_among(&names)) {
-            while stored.entries.is_empty() && stored.read(number, 1, Sequence(0)) {}
+            while stored.entries.is_empty() && stored.read(number, 1, Sequence(0), &|_| true) {}
             stored.files.extend(stored.entries.keys().next().map(|&first| (first, number)));
             stored.entries.clear();
             stored.scan = Scan::default();
@@ -75,8 +75,23 @@ impl<D: Disk> StoredMessages<D> {
         self.newest.is_some()
     }
 
+    /// The first entry of the oldest file that the cursor has not passed.
+    pub fn first(&self) -> Option<Sequence> {
+        self.files.front().map(|&(first, _)| first)
+    }
+
     /// The first entry at or after `from` that has stored messages.
     pub fn next_from(&mut self, from: Sequence) -> Option<&StoredEntry> {
+        self.next_with(from, &|_| true)
+    }
+
+    /// As [`Self::next_from`], but drops each run of messages, and each message, whose bytes are
+    /// not wanted. The cursor is then of no use for other questions.
+    pub fn next_with(
+        &mut self,
+        from: Sequence,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Option<&StoredEntry> {
         let from = from.max(Sequence(1));
         while self.entries.first_key_value().is_some_and(|(&entry, _)| entry < from) {
             self.entries.pop_first();
@@ -85,7 +100,7 @@ impl<D: Disk> StoredMessages<D> {
             let &(_, number) = self.files.front()?;
             let mut begun = self.files.iter().take_while(|(first, _)| *first <= from);
             let is_passed = begun.any(|&(_, later)| number < later && later < FIRST_FILL);
-            if is_passed || !self.read(number, READ_BYTES, from) {
+            if is_passed || !self.read(number, READ_BYTES, from, is_wanted) {
                 self.files.pop_front();
                 self.scan = Scan::default();
             }
@@ -106,12 +121,23 @@ impl<D: Disk> StoredMessages<D> {
     }
 
     /// Reads whole blocks of about `bytes`. Returns false at the end of the file.
-    fn read(&mut self, file: u64, bytes: u64, from: Sequence) -> bool {
+    fn read(
+        &mut self,
+        file: u64,
+        bytes: u64,
+        from: Sequence,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> bool {
         let Self { disk, group, scan, entries, .. } = self;
         let start = scan.bytes();
         let result = scan.advance(&*disk, Some(*group), file, start + bytes, |stream, run| {
+            if !is_wanted(run.body()) {
+                return true;
+            }
             let numbered = messages(run.body()).zip(run.first..=u64::MAX);
-            for (message, number) in numbered.filter(|(it, _)| it.stamp.sequence >= from) {
+            for (message, number) in
+                numbered.filter(|(it, _)| it.stamp.sequence >= from && is_wanted(it.bytes))
+            {
                 let stamp = message.stamp;
                 let empty = StoredEntry { stamp, messages: Vec::new() };
                 let entry = entries.entry(stamp.sequence).or_insert(empty);

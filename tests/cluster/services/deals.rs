@@ -17,6 +17,8 @@ struct Done {
     deal: u64,
 }
 
+const TAKEN: TypedStream<Done> = TypedStream::public("taken");
+
 state! {
     struct Deals {
         count: Cell<u64>,
@@ -32,13 +34,20 @@ impl Machine for Deals {
     type Answer = ();
     type Event = ();
 
+    fn declare(types: &mut Types) {
+        TAKEN.declare(types);
+    }
+
     fn id_fields() -> Option<&'static [IdFields]> {
         const IDS: &[IdFields] =
             &[IdFields::Global(&["deal", "maker"]), IdFields::PerSender(&["token", "previous"])];
         std::env::var_os("UNDECLARED").is_none().then_some(IDS)
     }
 
-    fn apply(&mut self, _: &mut Cx<'_, Self>, _: Command) -> Result<Done, ()> {
+    fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<Done, ()> {
+        if let Command::Take { .. } = command {
+            TAKEN.publish(cx, &Done { deal: 9000 + *self.count.get() });
+        }
         self.count.update(|count| *count += 1);
         Ok(Done { deal: 9000 + *self.count.get() })
     }

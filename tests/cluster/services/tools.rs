@@ -249,6 +249,9 @@ fn typed_ids_are_followed_within_an_anonymous_session_and_any_value_is_found() {
     let text = shows(&["Offer", "Amend", "skipped", "Take"], || trace("price=800"));
     assert!(!text.contains(":2.25") && !text.contains("guess="), "{text}");
     shows(&["Take"], || trace("10.1.2.3"));
+    // A reply assigns this id, and the next entry publishes it.
+    shows(&[":2.25", "Take"], || trace("deal=9003"));
+    shows(&["Take"], || printed(log_tool(), &group, "trace group/node-0 deal=9003"));
     let by_id = shows(&[":3.25"], || trace("=800"));
     assert!(!by_id.contains(":700"), "an id outranks an earlier price: {by_id}");
 

@@ -14,10 +14,12 @@ use quorate_machine::typed::Schema;
 use quorate_runtime::terminal::complain;
 
 use super::Tracer;
-use super::entry::{Command, client};
+use super::entry::{self, Command};
 use super::event::Event;
 use super::party::Party;
+use super::replay::Replay;
 use super::search::Wanted;
+use super::stored::unread;
 use super::story::Story;
 use super::term::{ORDER_ID, Term};
 use crate::failure::Failure;
@@ -55,7 +57,7 @@ impl Tracer<'_> {
         }
         // Another search would report the same damage again.
         if self.code != EXIT_DONE {
-            return Ok(Err(self.absent(what, from, None)));
+            return Ok(Err(self.absent(what, from, None, None)));
         }
         self.story = Story::new(printer, vec![Term::parse(what, sender)]);
         complain(&format_args!("{}; searching the service's output", self.no_command(what, from)));
@@ -98,35 +100,100 @@ impl Tracer<'_> {
         what: &str,
         from: Sequence,
     ) -> io::Result<Result<Sequence, Failure>> {
-        let Ok(mut replay) = self.open_replay(Some(from)).or_else(|_| self.open_replay(None))
-        else {
-            return Ok(Err(self.absent(what, from, None)));
+        let (stored_from, published) = self.find_in_stored(from)?;
+        // Only `--since` leads to a superseded snapshot, because that replay may cover the whole log.
+        let is_placed = self.args.since.is_some() || self.args.backup.is_some();
+        let placed = is_placed.then(|| self.open_replay(Some(from)).ok()).flatten();
+        let replay = placed.or_else(|| self.open_replay(None).ok());
+        let replayed_from = replay.as_ref().map(|replay| replay.next_entry().max(from));
+        if let Some(first) = replayed_from.filter(|first| *first > from) {
+            complain(&format_args!(
+                "replies before entry {first} are not searched; see --since and --backup"
+            ));
+        }
+        // A reply may have assigned the id before any message had it.
+        let replied =
+            replay.map_or(Ok(None), |replay| self.find_in_replay(replay, from, published));
+        let found = match replied {
+            Err(error) if published.is_some() => {
+                complain(&format_args!("warning: not all replies were searched: {error}"));
+                published
+            }
+            replied => replied?.or(published),
         };
+        Ok(found.ok_or_else(|| self.absent(what, from, stored_from, replayed_from)))
+    }
+
+    /// Returns the entry from which messages are stored, and the first that has published the value.
+    fn find_in_stored(
+        &mut self,
+        from: Sequence,
+    ) -> io::Result<(Option<Sequence>, Option<Sequence>)> {
+        let mut stored = self.open_stored();
+        let first = stored.first().map(|first| first.max(from));
+        let last = self.reached.map_or(0, |(entry, _)| entry);
+        let mut next = from;
+        let mut found = None;
+        while found.is_none()
+            && let Some(likely) =
+                stored.next_with(next, &|bytes| self.story.terms[0].may_be_in(bytes))
+            && likely.stamp.sequence.0 <= last
+        {
+            let sequence = likely.stamp.sequence;
+            next = sequence.next();
+            if likely.messages.iter().any(|it| self.story.is_published_in(it.stream, &it.bytes))
+                && entry::stamp(self.reader, sequence) == Some(likely.stamp)
+            {
+                let command = entry::by_sequence(self.reader, sequence.0).ok().flatten();
+                let session = command.map(|command| command.prefix.session.get());
+                found = self.admits(sequence, session, None)?.then_some(sequence);
+            }
+        }
+        self.print(unread(&mut stored))?;
+        Ok((first, found))
+    }
+
+    fn find_in_replay(
+        &mut self,
+        mut replay: Replay,
+        from: Sequence,
+        end: Option<Sequence>,
+    ) -> io::Result<Option<Sequence>> {
         replay.approach(from)?;
-        let first = replay.next_entry();
-        while let Some(applied) = replay.step()?
+        while end.is_none_or(|end| replay.next_entry() < end)
+            && let Some(applied) = replay.step()?
             && self.args.until.is_none_or(|until| applied.entry.time < until)
         {
             if self.story.is_in_output(&applied, Party::Anyone)
                 && self.is_of_sender(&applied.entry)?
             {
-                return Ok(Ok(applied.entry.sequence));
+                return Ok(Some(applied.entry.sequence));
             }
         }
-        Ok(Err(self.absent(what, from, Some(first))))
+        Ok(None)
     }
 
-    /// Whether `--sender` admits a replayed entry. Lists the entry if its sender is unknown.
     fn is_of_sender(&mut self, entry: &Entry) -> io::Result<bool> {
-        let Some(session) = entry.session.filter(|_| self.args.sender.is_some()) else {
+        let identity = entry.identity.map(|name| name.to_string());
+        self.admits(entry.sequence, entry.session.map(|session| session.0), identity)
+    }
+
+    /// Whether `--sender` admits an entry. Lists the entry if its sender is unknown.
+    fn admits(
+        &mut self,
+        entry: Sequence,
+        session: Option<u64>,
+        identity: Option<String>,
+    ) -> io::Result<bool> {
+        let Some(session) = session.filter(|_| self.args.sender.is_some()) else {
             return Ok(true);
         };
-        let identity = entry.identity.map(|name| name.to_string());
-        let sender = identity.or_else(|| Some(client(self.reader, session.0)?.0));
-        if sender.is_none() && !self.skipped.contains(&entry.sequence.0) {
-            self.print([Event::skipped(&[entry.sequence.0], 1)])?;
+        let client =
+            identity.map(|name| (name, true)).or_else(|| self.senders.of(self.reader, session));
+        if client.is_none() && !self.skipped.contains(&entry.0) {
+            self.print([Event::skipped(&[entry.0], 1)])?;
         }
-        Ok(self.story.terms[0].admits(Party::Session(session.0, sender.as_deref())))
+        Ok(self.story.terms[0].admits(Party::of_client(session, client.as_ref())))
     }
 
     fn no_command(&self, what: &str, from: Sequence) -> String {
@@ -135,7 +202,13 @@ impl Tracer<'_> {
         format!("no command{sender} from entry {from} on has {}", escape::quoted(what))
     }
 
-    fn absent(&self, what: &str, from: Sequence, replayed_from: Option<Sequence>) -> Failure {
+    fn absent(
+        &self,
+        what: &str,
+        from: Sequence,
+        stored_from: Option<Sequence>,
+        replayed_from: Option<Sequence>,
+    ) -> Failure {
         let printer = self.story.printer;
         let end = self.reached.map(|(last, time)| {
             format!("; the search ended with entry {last} at {}", render::time_text(time))
@@ -143,12 +216,15 @@ impl Tracer<'_> {
         let text = self.no_command(what, from) + &end.unwrap_or_default();
         let failure = Failure::new(self.code.max(EXIT_FINDINGS), text);
         let earlier = if from.0 > 1 { "earlier entries (see --since and --archive), " } else { "" };
+        let stored =
+            stored_from.map(|first| format!("nor has a stored message from entry {first} on; "));
+        let stored = stored.unwrap_or_default();
         match replayed_from {
             Some(first) => failure.hint(format_args!(
-                "nor has a reply or message from entry {first} on; {earlier}quarantine/ and .set-aside-N/ were not searched"
+                "{stored}nor has a reply or message from entry {first} on; {earlier}quarantine/ and .set-aside-N/ were not searched"
             )),
             None if printer.decodes() || printer.built_in().is_some() => failure.hint(
-                format_args!("replies, messages, {earlier}quarantine/ and .set-aside-N/ were not searched"),
+                format_args!("{stored}replies, messages that are not stored, {earlier}quarantine/ and .set-aside-N/ were not searched"),
             ),
             None => failure.hint(
                 "this log has no schema, so only commands of plain text were searched; use the service's own program, or keep FILE.schema beside a slice",

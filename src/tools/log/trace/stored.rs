@@ -129,6 +129,6 @@ fn heading(entry: Stamp, command: Option<&Command>, guess: Option<&Term>) -> Eve
     Event { what: "later entry", time: Some(entry.time), detail }
 }
 
-fn unread(stored: &mut Stored) -> impl Iterator<Item = Event> {
+pub(super) fn unread(stored: &mut Stored) -> impl Iterator<Item = Event> {
     stored.unread.drain(..).map(|text| Event::new("not read", json!({ "text": text })))
 }

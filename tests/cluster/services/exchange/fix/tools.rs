@@ -63,6 +63,10 @@ fn order_is_traced_from_its_id_through_its_fill_and_cancel() {
     shows(&["35=D|", "11=ORD7|", "applied"], || {
         exchange(&format!("trace --hurry group/node-0 {order_id}"))
     });
+    // Without the service, only the stored messages have the venue's id.
+    shows(&["35=D|", "11=ORD7|", "no result", order_id], || {
+        printed(log_tool(), group, &format!("trace group/node-0 {order_id} --sender alice"))
+    });
     shows(&["11=BAD|", "rejected", "fix=Reject", "35=3|"], || {
         exchange("trace --hurry group/node-0 BAD")
     });
