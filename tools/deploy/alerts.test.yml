@@ -560,6 +560,48 @@ tests:
             exp_annotations:
               summary: "a cannot check out the code of a location. Run quorate doctor there."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratelocationcodemissing"
+  - name: EdgeCodeOutdated
+    interval: 10s
+    input_series:
+      - {series: 'quorate_edge_code_outdated{job="quorate",instance="a",location="london"}', values: 0x30 1x240}
+      - {series: 'quorate_edge_code_outdated{job="quorate",instance="a",location="paris"}', values: 0x30 1x5 0x235}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: QuorateEdgeCodeOutdated}
+      - eval_time: 8m
+        alertname: QuorateEdgeCodeOutdated
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, location: london}
+            exp_annotations:
+              summary: "The edge of london lacks its code or has missed a reload. Run quorate doctor."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateedgecodeoutdated"
+  - name: EdgeAbsent
+    interval: 10s
+    input_series:
+      - {series: 'quorate_edge_connected{job="quorate",instance="a",location="london"}', values: 1x30 0x240}
+      - {series: 'quorate_edge_connected{job="quorate",instance="a",location="paris"}', values: 1x30 0x20 1x220}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: QuorateEdgeAbsent}
+      - eval_time: 12m
+        alertname: QuorateEdgeAbsent
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, location: london}
+            exp_annotations:
+              summary: "The edge of london is not connected."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateedgeabsent"
+  - name: EdgeCopyLagging
+    interval: 10s
+    input_series:
+      - {series: 'quorate_edge_copy_lag_bytes{job="quorate",instance="a",location="london"}', values: 0+100000x270}
+      - {series: 'quorate_edge_copy_lag_bytes{job="quorate",instance="a",location="paris"}', values: 90000000-100000x270}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: QuorateEdgeCopyLagging}
+      - eval_time: 30m
+        alertname: QuorateEdgeCopyLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, location: london}
+            exp_annotations:
+              summary: "The edge of london falls further and further behind the log."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateedgecopylagging"
   - name: GatewayDown
     interval: 10s
     input_series:

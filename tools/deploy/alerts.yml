@@ -312,6 +312,30 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot check out the code of a location. Run quorate doctor there."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelocationcodemissing"
+      - alert: QuorateEdgeCodeOutdated
+        expr: max by (job, location) (quorate_edge_code_outdated unless on (job, instance) up == 0) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The edge of {{ $labels.location }} lacks its code or has missed a reload. Run quorate doctor."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateedgecodeoutdated"
+      - alert: QuorateEdgeAbsent
+        expr: max by (job, location) (quorate_edge_connected unless on (job, instance) up == 0) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The edge of {{ $labels.location }} is not connected."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateedgeabsent"
+      - alert: QuorateEdgeCopyLagging
+        expr: >
+          max by (job, location) (quorate_edge_copy_lag_bytes unless on (job, instance) up == 0) > 1048576
+          and min by (job, location) (min_over_time(quorate_edge_copy_lag_bytes[5m]))
+          > min by (job, location) (min_over_time(quorate_edge_copy_lag_bytes[5m] offset 5m))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The edge of {{ $labels.location }} falls further and further behind the log."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateedgecopylagging"
       - alert: QuorateGatewayDown
         expr: up == 0 and on (job) quorate:gateway_job
         for: 30s

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use crate::group::{PATIENCE, err, out, quorate};
 use crate::location::eventually;
 use crate::processes::site::{Site, edge_has};
-use quorate::runtime::ask_value;
-use serde_json::{Value, json};
+use quorate::runtime::{LocationCaller, ask_value, location_order};
+use serde_json::{Map, Value, json};
 
 /// It writes which version it is, and what it is told; or has another one do that.
 const MODULE: &str = r#"
@@ -257,6 +257,53 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     fs::write(&drivers, text.replacen("/theirs", "/code", 1)).unwrap();
     site.done(lead, &["edit", "london", "--commit", &first]);
     finds(&site, "no driver names");
+}
+
+#[test]
+fn edge_reports_its_code_and_catches_up_on_a_missed_reload() {
+    let mut site = site();
+    let lead = site.leader();
+    let other = (lead + 1) % 3;
+    let code = site.group.path().join("code");
+    git(&code, &["init", "--quiet"]);
+    let [good, bad] = ["good", "bad"].map(|version| {
+        fs::write(code.join("version"), version).unwrap();
+        git(&code, &["add", "version"]);
+        git(&code, &["commit", "--quiet", "-m", version]);
+        git(&code, &["rev-parse", "HEAD"])
+    });
+    site.done(lead, &["reset", "london", &bad, "--reload", "--within-ms=60000"]);
+    let caller = LocationCaller::new(&site.group.nodes[lead].settings.node.admin_socket, PATIENCE);
+    assert_ne!(caller.edge("london").unwrap().unwrap().reload_id, 0);
+
+    // This is what `reset --reload` records after a failover, which would take 10 seconds.
+    site.cut(true);
+    site.until("the edge is away", |shown| shown["edge"]["connected"] == false);
+    let set = Map::from_iter([("commit".to_owned(), "absent".into())]);
+    let after = caller.entry("location", "london").unwrap();
+    let mut reload = location_order("edit", ("location", "london"), after, set);
+    reload["reload"] = true.into();
+    caller.change(&reload, &mut |_| {}).unwrap();
+    site.cut(false);
+    let listen = format!("--set=edge.listen={}", site.door(other));
+    eventually("a follower's doctor names the edge's problem", || {
+        let report = out(&site.group.run(other, "doctor", &[&listen, "--timeout-ms=100"]));
+        if report.contains("await a reload: 2; cannot check out") { Ok(()) } else { Err(report) }
+    });
+    assert_eq!(site.done(other, &["show", "london"])["edge_code"]["running"], json!([bad]));
+
+    site.done(lead, &["edit", "london", "--commit", &good]);
+    let status =
+        wait_until(&mut site, "it catches up", |status| status[1]["how"]["commit"] == *good);
+    assert_eq!(status[1]["how"]["restarts"], 2, "one for each reload");
+
+    site.done(lead, &["take-over", "london", "--wait=40"]);
+    site.done(lead, &["edit", "london", "--commit", "absent"]);
+    eventually("`restore` names the edge's error", || {
+        let (exit, said) = order(&site, lead, &["restore", "london", "--wait=1"]);
+        assert_ne!(exit, 0, "{said}");
+        if said.contains("cannot check out commit absent") { Ok(()) } else { Err(said) }
+    });
 }
 
 /// Somebody who listens to a module.

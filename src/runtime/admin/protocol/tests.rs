@@ -97,7 +97,13 @@ tasks 9"#;
 fn every_request_is_read_and_written_as_its_released_line() {
     let plain = FORMS.iter().map(|(form, _)| form.usage).filter(|it| *it == it.to_lowercase());
     let mut untested: Vec<_> = FORMS.iter().map(|(form, _)| form.usage).collect();
-    for line in LINES.lines().chain(plain).chain(["locations", "identities list", "events"]) {
+    for line in LINES.lines().chain(plain).chain([
+        "locations",
+        "edges",
+        "edges london",
+        "identities list",
+        "events",
+    ]) {
         let request: Request = line.parse().expect(line);
         assert_eq!(request.to_string(), line);
         untested.retain(|usage| *usage != request.form().usage);

@@ -218,6 +218,7 @@ impl EdgeWorld {
                 node.masters.broken(local, id);
                 self.close(id, Direction::ToGroup, false);
             }
+            Item::Code(index) => self.node_receives_code(number, id, index),
             Item::Welcome(_) => {}
         }
         self.follow_node(number);

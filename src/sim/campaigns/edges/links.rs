@@ -22,6 +22,8 @@ pub(super) enum Item {
     /// The node accepts the connection attempt with this number.
     Welcome(u64),
     Word(HandoffMessage),
+    /// The message about code with this index.
+    Code(usize),
     /// The other end is closed.
     End,
 }

@@ -11,13 +11,14 @@
 //! * Once both sides are connected and agree, only the owner acts.
 //! * Each location has one active owner within `HEALED_NS` of the end of the faults.
 //!
-//! `checks.rs` has the full list.
+//! `checks.rs` and `releases.rs` have the full list.
 
 mod checks;
 mod group;
 mod links;
 mod nemesis;
 mod plan;
+mod releases;
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
 mod scenarios;

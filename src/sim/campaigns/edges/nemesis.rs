@@ -37,6 +37,8 @@ pub const EDGE_STATES: &[&str] = &[
     "group-refused",
     "edge-refused",
     "guard-spoke",
+    "reload-caught-up",
+    "window-withheld",
 ];
 
 /// A fault or operator action. The first `usize` is the index of the location.
@@ -180,7 +182,7 @@ impl EdgeWorld {
     }
 
     /// Edits a location as an operator would. Like any request, the edit may be dropped.
-    fn edit(&mut self, site: usize, change: impl FnOnce(&mut LocationRecord)) {
+    pub(super) fn edit(&mut self, site: usize, change: impl FnOnce(&mut LocationRecord)) {
         let Some(kept) = self.kept(site).copied() else { return };
         let Some(Body::Location(location)) = kept.record.body() else { return };
         let mut location = *location;

@@ -19,6 +19,10 @@ pub enum EdgeFlaw {
     TellsNothing,
     /// Edge clocks run at a third of their speed, so leases last too long.
     ClockSlow,
+    /// An edge does not restart the modules that have missed a reload.
+    MissesReload,
+    /// The leader regards every edge as ready.
+    AssumesCode,
 }
 
 impl EdgeFlaw {
@@ -31,6 +35,8 @@ impl EdgeFlaw {
         (Self::DecidesEarly, "decides-early", &["off_the_record", "two_in_charge", "edge_refused"]),
         (Self::TellsNothing, "tells-nothing", &["no_incident"]),
         (Self::ClockSlow, "clock-slow", &["strict_double", "edge_refused", "liveness"]),
+        (Self::MissesReload, "misses-reload", &["stale_code"]),
+        (Self::AssumesCode, "assumes-code", &["given_without_code", "left_without_code"]),
     ];
 
     /// Looks a flaw up by name.

@@ -185,6 +185,7 @@ impl EdgeWorld {
             let local = node.clock.local(self.now);
             if node.masters.connected(local, &place, id, life) {
                 self.send(id, Direction::ToEdge, Item::Welcome(attempt));
+                self.tell_record(id);
                 self.follow_node(number);
                 return;
             }
@@ -223,6 +224,7 @@ impl EdgeWorld {
             // The edge has abandoned that attempt.
             Item::Welcome(_) => self.close(id, Direction::ToEdge, true),
             Item::Word(word) if edge.link == Some(id) => edge.agent.hear(local, word),
+            Item::Code(index) if edge.link == Some(id) => self.edge_receives_code(site, index),
             Item::End if edge.link == Some(id) => {
                 edge.link = None;
                 edge.agent.closed(local, random);

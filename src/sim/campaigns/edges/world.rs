@@ -9,6 +9,7 @@ use super::group::{Node, id_of};
 use super::links::{Direction, Item, Link};
 use super::nemesis::Fault;
 use super::plan::{EdgeFlaw, EdgePlan};
+use super::releases::Releases;
 use super::sites::Place;
 use crate::host::clock::Clock;
 use crate::world::trace::Trace;
@@ -27,6 +28,8 @@ const DRIFT_PPM: u64 = 200;
 const SLOW_PPM: i64 = -666_667;
 /// Every location must settle within this time after the faults end, ns.
 pub(super) const HEALED_NS: u64 = 15 * Nanos::SECOND;
+/// The same with releases, where a takeover for lack of code first waits for the longest timeout.
+const CODE_HEALED_NS: u64 = HEALED_NS + 40 * Nanos::SECOND;
 
 /// A scheduled event.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +60,8 @@ pub(super) enum Event {
     StopsLate(Option<usize>, usize),
     /// All running modules act on their devices.
     Act,
+    /// Advances the releases of code.
+    Releases,
     /// Draws a random fault.
     Drawn,
     Fault(Fault),
@@ -83,6 +88,7 @@ pub(super) struct EdgeWorld {
     pub(super) links: BTreeMap<LinkId, Link>,
     /// The number of connections opened so far.
     pub(super) linked: u64,
+    pub(super) releases: Releases,
     pub(super) calm: bool,
     pub(super) violation: Option<Violation>,
     pub(super) trace: Trace,
@@ -96,15 +102,27 @@ pub(super) struct EdgeWorld {
 #[must_use]
 pub fn run_edges(plan: &EdgePlan, text: bool) -> Outcome {
     let mut world = EdgeWorld::new(plan, text);
-    let faults = plan.faults_s * Nanos::SECOND;
-    world.schedule(Nanos(0), Event::Drawn);
-    world.schedule(Nanos(faults), Event::Calm);
-    world.schedule(Nanos(faults + HEALED_NS), Event::End);
-    world.run_to(Nanos(faults + HEALED_NS));
+    world.run_phase(HEALED_NS);
+    // Releases come afterwards, so that they change nothing in a seed's first phase.
+    if world.violation.is_none() && plan.faults_s > 0 && plan.seed.is_multiple_of(4) {
+        world.plan.faults_s += world.now.0 / Nanos::SECOND;
+        world.calm = false;
+        world.begin_releases();
+        world.run_phase(CODE_HEALED_NS);
+    }
     world.outcome()
 }
 
 impl EdgeWorld {
+    /// Draws faults until the plan ends them, and checks the result `healed_ns` later.
+    fn run_phase(&mut self, healed_ns: u64) {
+        let calm_at = Nanos(self.plan.faults_s * Nanos::SECOND);
+        self.schedule(self.now, Event::Drawn);
+        self.schedule(calm_at, Event::Calm);
+        self.schedule(calm_at.plus(healed_ns), Event::End);
+        self.run_to(calm_at.plus(healed_ns));
+    }
+
     pub(super) fn new(plan: &EdgePlan, text: bool) -> Self {
         let mut random = Prng::new(plan.seed);
         let mut clock = || {
@@ -131,6 +149,7 @@ impl EdgeWorld {
             sites,
             links: BTreeMap::new(),
             linked: 0,
+            releases: Releases::default(),
             calm: plan.faults_s == 0,
             violation: None,
             trace: Trace::new(text),
@@ -228,7 +247,11 @@ impl EdgeWorld {
             Event::Drawn => self.draw_fault(),
             Event::Fault(fault) => self.strike(fault),
             Event::Calm => self.calm_down(),
-            Event::End => self.check_healed(),
+            Event::Releases => self.step_releases(),
+            Event::End => {
+                self.check_healed();
+                self.check_code();
+            }
         }
     }
 

@@ -411,7 +411,7 @@ export const ACTIONS = {
 
   restore: (_, id) => ({
     title: `Restore ${id} to its edge?`,
-    text: "The cluster stops the location's modules, and the edge starts them. The edge must be connected.",
+    text: "The cluster stops the location's modules, and the edge starts them. The edge must be connected, and have the recorded commit.",
     confirm: "Restore",
     async run() {
       await changeLocation("restore", id, ({ who }) => who === "edge");

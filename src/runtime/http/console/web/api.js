@@ -84,6 +84,13 @@
  */
 
 /**
+ * @typedef {object} Edge
+ * @property {boolean} connected
+ * @property {number | null} copy_lag_bytes
+ * @property {{ready: boolean, checked_out: string | null, running: string[], problem: string | null} | null} code
+ */
+
+/**
  * @typedef {object} Location
  * @property {string} id
  * @property {string} name
@@ -92,6 +99,8 @@
  * @property {boolean} held
  * @property {string} profile
  * @property {number} timeout_ms
+ * @property {string} commit
+ * @property {Edge | null} edge
  * @property {{who: string, since: string, by: string, incidents: number}} in_charge
  * @property {{side: string, began: string, until: string, state: string, tasks: number}[] | null} [spans]
  */
