@@ -14,21 +14,19 @@ use quorate::limits::{
     COMMAND_BYTES_MAX, PIPELINE_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX,
     SESSIONS_DEFAULT, SESSIONS_MAX,
 };
-use quorate::runtime::ask_value;
 use quorate::runtime::config::{RungName, Settings};
 use serde_json::{Map, Value, json};
 
 use crate::batched::{self, Shape};
-use crate::costs::{Costs, Spent, gigahertz};
-use crate::crowd::{Crowd, SATURATING, Workload, deep, wait_for_final_level};
+use crate::costs::{Costs, Spent};
+use crate::crowd::{Crowd, SATURATING, Workload, deep};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::faults::settings_of;
+use crate::fleet::{Fleet, FleetArgs};
 use crate::group::{Group, GroupSettings};
-use crate::hosts::Hosts;
 use crate::namespaces;
 use crate::output::{Recorded, Round, When};
-use crate::report::Validity;
 use crate::rounds::Plan;
 use crate::scratch::Scratch;
 use crate::settings::{GroupArgs, TurnArgs, distinct, within};
@@ -103,18 +101,20 @@ pub(crate) struct CapacityArgs {
     #[arg(long)]
     encryption: bool,
     /// Give each node and the client a network namespace with a 1,500-byte link; needs root
-    #[arg(long)]
+    #[arg(long, conflicts_with = "host")]
     namespaces: bool,
     /// Let the receivers in the namespaces join packets, as network cards do (GRO); needs ethtool
     #[arg(long, requires = "namespaces")]
     gro: bool,
     /// Name prefix of the network namespaces that the parent process created
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, conflicts_with = "host")]
     hosts: Option<String>,
     #[command(flatten)]
     turns: TurnArgs,
     #[command(flatten)]
     group: GroupArgs,
+    #[command(flatten)]
+    fleet: FleetArgs,
 }
 
 /// One load configuration and its results per round.
@@ -133,12 +133,17 @@ struct Case {
 }
 
 /// Runs the subcommand. Returns whether the run is valid.
-pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failure> {
+pub(crate) fn run(args: &CapacityArgs) -> Result<bool, Failure> {
+    args.fleet.run(args.turns.nodes, |fleet, stop| run_on(args, fleet, stop))
+}
+
+fn run_on(args: &CapacityArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool, Failure> {
     let CapacityArgs { turns, group, .. } = args;
     let (mut cases, plan, cpus) = (args.cases()?, turns.plan(0)?, turns.cpus()?);
-    let hosts = args.hosts.as_ref().map(|prefix| Hosts::existing(prefix, turns.nodes));
+    let fleet = fleet.or_namespaces(args.hosts.as_deref(), turns.nodes)?;
     let also = args.node_settings();
-    let settings = GroupSettings { hosts, also, ..group.settings(turns.nodes, &cpus)? };
+    let settings =
+        GroupSettings { fleet: fleet.clone(), also, ..group.settings(turns.nodes, &cpus)? };
     turns.output.prepare()?;
     if args.namespaces && args.hosts.is_none() {
         let failed = |what| Failure::during("creating network namespaces", what);
@@ -159,7 +164,8 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
             }
         }
     }
-    let mut validity = Validity::of_host(&environment, stop);
+    let mut report = Map::from_iter([("verb".to_owned(), json!("capacity"))]);
+    let mut validity = fleet.finish(&environment, stop, &mut report)?;
     let TurnArgs { nodes, rounds, seconds, .. } = turns;
     println!("quorate-bench capacity: {nodes} nodes, closed loop, {rounds} rounds of {seconds} s");
     println!("{}\n{}", group.to_text(), environment.to_text());
@@ -189,7 +195,6 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
         }
     }
     print!("{}", validity.to_text());
-    let mut report = Map::from_iter([("verb".to_owned(), json!("capacity"))]);
     validity.insert(&mut report);
     report.insert("cases".to_owned(), cases.iter().map(Case::to_json).collect());
     let mut settings = turns.to_json(&cpus);
@@ -239,7 +244,8 @@ impl CapacityArgs {
         let floor_skipped = self
             .no_floor
             .then_some("--no-floor")
-            .or(self.namespaces.then_some("it runs only on loopback"));
+            .or((self.namespaces || !self.fleet.host.is_empty())
+                .then_some("it runs only on loopback"));
         let mut cases = Vec::new();
         for &payload in &self.payloads {
             for &sessions in &self.sessions {
@@ -285,7 +291,7 @@ impl Case {
         // The two modes take turns at going first.
         let encrypts_first = self.rounds.len() % 2 == 1;
         let early = if encrypts_first { self.encrypted_rate(settings, plan, stop)? } else { None };
-        let mut group = Group::start(settings)?;
+        let group = Group::start(settings)?;
         let measured = self.measure(&group, &settings_of(&group, settings.nodes)?, plan, stop);
         group.check()?; // a node's exit explains more than the client's timeout
         let (when, times, Costs { leader, follower, client_datagrams }) = measured?;
@@ -299,11 +305,12 @@ impl Case {
             rounds.push([encrypted, encrypted / rate.max(1.0)]);
         }
         let waits_for_disk = settings.durability[0] == RungName::Disk.name();
-        let bare = waits_for_disk.then(|| self.bare_disk(&settings.dir, plan, stop)).transpose()?;
+        let has_bare = waits_for_disk && !settings.fleet.is_remote();
+        let bare = has_bare.then(|| self.bare_disk(&settings.dir, plan, stop)).transpose()?;
         let [floor, packed] = self.floors(settings, plan, stop);
         let each = |all: u64| all as f64 / times.count().max(1) as f64;
         let [leader_ns, follower_ns] = [leader, follower].map(|spent| Some(each(spent?.core_ns?)));
-        let cycles = |ns: Option<f64>| Some(ns? * gigahertz()?);
+        let cycles = |spent: Option<Spent>| Some(each(spent?.core_ns?) * spent?.gigahertz?);
         let us = |at: usize| Some(times.at_ns(&PERCENTILES[at])? as f64 / 1e3);
         let figures = [
             Some(rate),
@@ -312,9 +319,9 @@ impl Case {
             us(2),
             us(3),
             leader_ns,
-            cycles(leader_ns),
+            cycles(leader),
             follower_ns,
-            cycles(follower_ns),
+            cycles(follower),
             leader.map(|spent| each(spent.datagrams)),
             Some(each(client_datagrams)),
             memory.map(|bytes| bytes as f64 / f64::from(1 << 20)),
@@ -340,13 +347,14 @@ impl Case {
         if self.encrypted.is_none() {
             return Ok(None);
         }
-        let mut group = Group::start(&GroupSettings { encrypt: true, ..settings.clone() })?;
+        let group = Group::start(&GroupSettings { encrypt: true, ..settings.clone() })?;
         let nodes = settings_of(&group, settings.nodes)?;
         let measured = self.measure(&group, &nodes, plan, stop);
         group.check()?;
         let (when, times, _) = measured?;
-        let status = ask_value(&nodes[0].node.admin_socket, "status");
-        if status.map_err(Failure::host("reading the status"))?["keys"]["encryption"] != "on" {
+        let status =
+            group.ask(0, "status").ok_or_else(|| Failure::failed("node 0 gives no status"))?;
+        if status["keys"]["encryption"] != "on" {
             let what = "the cluster does not encrypt".to_owned();
             return Err(Failure::during("the encrypted round", what));
         }
@@ -365,18 +373,18 @@ impl Case {
         plan: &Plan,
         stop: &AtomicBool,
     ) -> Result<(When, Distribution, Costs), Failure> {
-        // A cluster issues credentials only after it has raised its feature level.
-        wait_for_final_level(&nodes[0], stop)?;
-        let credential = self.has_credential.then(|| group.issue_credential()).transpose()?;
+        group.wait_until_ready(stop)?;
+        let credential =
+            self.has_credential.then(|| group.issue_credential("bench")).transpose()?;
         let mut crowd = Crowd::open(&nodes[0], self.load, credential.as_ref(), stop)?;
         crowd.send_for(plan.warm_up_ns, stop)?;
-        let before: Vec<_> = nodes.iter().map(Spent::read).collect();
+        let before = group.spent();
         let datagrams = crowd.datagrams();
         let (begin, clock) = (SystemTime::now(), Instant::now());
         let times = crowd.send_for(plan.measure_ns, stop)?;
         let when = When { begin, lasted: clock.elapsed() };
         let spent =
-            nodes.iter().zip(before).filter_map(|(node, before)| Spent::read(node)?.since(before?));
+            group.spent().into_iter().zip(before).filter_map(|(now, before)| now?.since(before?));
         let spent: Vec<_> = spent.collect();
         let of = |leads| spent.iter().find(|spent| spent.leads == leads).copied();
         let client_datagrams = crowd.datagrams() - datagrams;

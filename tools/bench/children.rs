@@ -8,6 +8,7 @@ use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::process::{Child, ChildStdin, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use crate::waiting::Waiting;
 
 /// How long a child may take to print its address.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to check whether a run has ended.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The arguments that all hidden subcommands share.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -134,4 +137,24 @@ pub(crate) fn introduce(args: &ChildArgs, address: SocketAddr) -> Result<Vec<Soc
         std::process::exit(0);
     });
     Ok(addresses)
+}
+
+/// Waits for a child that does a whole run, and passes `stop` on to it. Returns whether that run was valid.
+pub(crate) fn wait_for_run(mut child: Child, stop: &AtomicBool) -> Result<bool, Failure> {
+    let mut signalled = false;
+    loop {
+        if let Some(status) = child.try_wait().map_err(Failure::host("waiting for a child"))? {
+            return match status.code() {
+                Some(0) => Ok(true),
+                Some(1) => Ok(false),
+                _ => Err(Failure::during("the run", status)),
+            };
+        }
+        if stop.load(Ordering::Relaxed) && !std::mem::replace(&mut signalled, true) {
+            let id = child.id().to_string();
+            let kill = Command::new("kill").args(["-TERM", &id]).status();
+            kill.map_err(Failure::host("starting kill"))?;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
 }

@@ -167,11 +167,11 @@ impl Subject for Commit {
 
     fn stages(&self, since: Nanos) -> Option<Stages> {
         let Round { calls, group, .. } = self.round.as_ref()?;
-        Some(Stages::of(calls, &group.stages(), since))
+        Some(Stages::of(calls, &group.stages(), since, !self.settings.fleet.is_remote()))
     }
 
     fn explain(&mut self) -> Result<(), Failure> {
-        self.round.as_mut().map_or(Ok(()), |round| round.group.check())
+        self.round.as_ref().map_or(Ok(()), |round| round.group.check())
     }
 }
 

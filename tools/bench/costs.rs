@@ -1,9 +1,10 @@
 //! What a load costs the nodes and the clients: CPU time, datagrams and writes to the disk.
 
 use std::fs;
+use std::path::Path;
 
 use quorate::runtime::ask_value;
-use quorate::runtime::config::Settings;
+use serde::{Deserialize, Serialize};
 
 /// The costs of one measurement.
 pub(crate) struct Costs {
@@ -14,11 +15,13 @@ pub(crate) struct Costs {
 }
 
 /// A node's cumulative CPU time, datagrams sent and bytes written.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Spent {
     pub(crate) leads: bool,
     /// CPU time of the core thread, including kernel time and idle polling; `None` if unavailable.
     pub(crate) core_ns: Option<u64>,
+    /// The frequency of its host's CPUs.
+    pub(crate) gigahertz: Option<f64>,
     pub(crate) datagrams: u64,
     /// Bytes that the process has written to block devices, as the kernel counts them; `None` if unavailable.
     written_bytes: Option<u64>,
@@ -29,8 +32,8 @@ pub(crate) struct Spent {
 }
 
 impl Spent {
-    pub(crate) fn read(node: &Settings) -> Option<Self> {
-        let status = ask_value(&node.node.admin_socket, "status").ok()?;
+    pub(crate) fn read(admin_socket: &Path) -> Option<Self> {
+        let status = ask_value(admin_socket, "status").ok()?;
         let mut threads = fs::read_dir(format!("/proc/{}/task", status["process"])).ok()?.flatten();
         let core_ns = threads.find_map(|thread| {
             let read = |name| fs::read_to_string(thread.path().join(name)).ok();
@@ -44,6 +47,7 @@ impl Spent {
             io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
         Some(Self {
             leads: status["role"] == "leader",
+            gigahertz: gigahertz(),
             core_ns,
             datagrams,
             written_bytes,
@@ -77,7 +81,7 @@ impl Spent {
 }
 
 /// The CPU frequency from `/proc/cpuinfo`. Virtual machines rarely expose cycle counters.
-pub(crate) fn gigahertz() -> Option<f64> {
+fn gigahertz() -> Option<f64> {
     let all = fs::read_to_string("/proc/cpuinfo").ok()?;
     let (_, megahertz) = all.lines().find(|line| line.starts_with("cpu MHz"))?.split_once(':')?;
     Some(megahertz.trim().parse::<f64>().ok()? / 1e3)

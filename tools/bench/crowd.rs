@@ -15,10 +15,10 @@ use quorate::frame::levels::GATEWAY_LEVEL;
 use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::limits::SESSION_IN_FLIGHT_MAX;
-use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
 use quorate::service::Rejection;
 use quorate::types::{ClientSequence, Nanos};
+use serde_json::Value;
 
 use self::gateway::SharedChannel;
 pub(crate) use self::script::Script;
@@ -78,14 +78,13 @@ pub(crate) struct Crowd {
 }
 
 impl Crowd {
-    /// Opens the sessions, once the cluster of `node` accepts runs.
+    /// Opens the sessions. The cluster of `node` must be ready.
     pub(crate) fn open(
         node: &Settings,
         load: Workload,
         credential: Option<&Credential>,
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
-        wait_for_final_level(node, stop)?;
         let sessions: Box<dyn Sessions> = if load.gateway {
             Box::new(SharedChannel::open(node, load, credential, stop)?)
         } else {
@@ -147,9 +146,12 @@ impl Crowd {
 }
 
 /// Waits until the cluster of `node` accepts runs.
-pub(crate) fn wait_for_final_level(node: &Settings, stop: &AtomicBool) -> Result<(), Failure> {
+pub(crate) fn wait_for_final_level(
+    status: impl Fn() -> Result<Option<Value>, Failure>,
+    stop: &AtomicBool,
+) -> Result<(), Failure> {
     let until = SystemClock.now().plus(PATIENCE_NS);
-    while !has_final_level(node) {
+    while !status()?.as_ref().is_some_and(has_final_level) {
         keep_waiting(until, stop, || "the cluster did not reach its feature level".to_owned())?;
         thread::sleep(Duration::from_millis(5));
     }
@@ -157,11 +159,9 @@ pub(crate) fn wait_for_final_level(node: &Settings, stop: &AtomicBool) -> Result
 }
 
 /// A new cluster raises its feature level after the first election. Another release (`--program`) may never reach ours.
-fn has_final_level(node: &Settings) -> bool {
-    ask_value(&node.node.admin_socket, "status").is_ok_and(|status| {
-        status["words"]["feature_level"].as_u64() >= Some(GATEWAY_LEVEL)
-            || status["version"] != env!("CARGO_PKG_VERSION")
-    })
+fn has_final_level(status: &Value) -> bool {
+    status["words"]["feature_level"].as_u64() >= Some(GATEWAY_LEVEL)
+        || status["version"] != env!("CARGO_PKG_VERSION")
 }
 
 fn keep_waiting(

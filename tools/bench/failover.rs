@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,15 +16,16 @@ use quorate::runtime::ConnectOptions;
 use quorate::runtime::config::{Idle, TransportKind};
 use serde_json::{Map, Value, json};
 
+use crate::agent::protocol::Request;
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::faults::{FaultInjector, InjectedFault, Kind, settings_of};
+use crate::fleet::{Fleet, FleetArgs};
 use crate::group::{Group, GroupSettings, program_beside};
 use crate::hiccups::Hiccups;
-use crate::hosts::Hosts;
 use crate::namespaces;
 use crate::output::{Output, Recorded, Round};
-use crate::report::{Validity, heading, row};
+use crate::report::{heading, row};
 use crate::scratch::Scratch;
 use crate::settings::{DURABILITIES, distinct, levels, within};
 use crate::watched::{Commands, Counts, Watch, send};
@@ -79,26 +80,43 @@ pub(crate) struct FailoverArgs {
     #[command(flatten)]
     output: Output,
     /// Name prefix of the network namespaces that the parent process created
-    #[arg(long, hide = true)]
+    #[arg(long, hide = true, conflicts_with = "host")]
     hosts: Option<String>,
+    #[command(flatten)]
+    fleet: FleetArgs,
 }
 
 /// Runs the subcommand. Returns whether the run is valid.
-pub(crate) fn run(args: &FailoverArgs, stop: &AtomicBool) -> Result<bool, Failure> {
+pub(crate) fn run(args: &FailoverArgs) -> Result<bool, Failure> {
+    if let Some(kind) = args.kinds.iter().find(|kind| kind.cuts())
+        && !args.fleet.host.is_empty()
+    {
+        return Err(Failure::usage(format!(
+            "--kinds {} would change the hosts' network settings; run it without --host",
+            kind.name()
+        )));
+    }
+    args.fleet.run(args.nodes, |fleet, stop| run_on(args, fleet, stop))
+}
+
+fn run_on(args: &FailoverArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool, Failure> {
     let mut args = args.clone();
     if let Some(valid) = among_hosts(&mut args, stop)? {
         return Ok(valid);
     }
     let args = &args;
-    let settings = args.check()?;
+    let fleet = fleet.or_namespaces(args.hosts.as_deref(), args.nodes)?;
+    let settings = GroupSettings { fleet: fleet.clone(), ..args.check()? };
     args.output.prepare()?;
     let environment = Environment::read();
-    let sync = measure_sync(&settings)?;
+    let syncs: Vec<u64> = fleet.host(0).call(&Request::TimeSyncs(settings.dir.clone()))?;
+    let sync = distribution(&syncs);
     let hiccups = Hiccups::watch(&settings.allowed);
     let Measured { troubles, counts } = measure(args, &settings, stop)?;
     let hiccups = hiccups.end();
     let outages = by_kind(args, &troubles);
-    let mut validity = Validity::of_host(&environment, stop);
+    let mut hosts = Map::new();
+    let mut validity = fleet.finish(&environment, stop, &mut hosts)?;
     counts.reasons().for_each(|why| validity.add(why));
 
     println!("quorate-bench failover: {}", args.to_text());
@@ -122,6 +140,7 @@ pub(crate) fn run(args: &FailoverArgs, stop: &AtomicBool) -> Result<bool, Failur
     report.insert("troubles".to_owned(), troubles.iter().map(InjectedFault::to_json).collect());
     report.insert("sync_ms".to_owned(), sync.to_json(UNIT));
     report.insert("hiccups_ms".to_owned(), hiccups.to_json(UNIT));
+    report.extend(hosts);
     validity.insert(&mut report);
     let each: Vec<_> = troubles.iter().map(|trouble| distribution(&[trouble.outage_ns])).collect();
     args.output.give(report, &recorded(args, &each, &troubles))?;
@@ -169,7 +188,7 @@ impl FailoverArgs {
             service: Some("echo".to_owned()),
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
             nodes: self.nodes,
-            hosts: self.hosts.as_ref().map(|name| Hosts::existing(name, self.nodes)),
+            fleet: Fleet::here(),
             transport: self.transport.clone(),
             encrypt: false,
             durability: levels(&self.durability),
@@ -192,18 +211,18 @@ impl FailoverArgs {
 }
 
 /// Times small synced writes. An election waits for several in a row, to persist terms and votes.
-fn measure_sync(settings: &GroupSettings) -> Result<Distribution, Failure> {
-    let scratch = Scratch::new(&settings.dir)?;
+pub(crate) fn time_syncs(dir: &Path) -> Result<Vec<u64>, Failure> {
+    let scratch = Scratch::new(dir)?;
     let file =
         File::create(scratch.path().join("block")).map_err(Failure::host("creating a file"))?;
-    let mut distribution = Distribution::new();
+    let mut each_ns = Vec::new();
     for number in 0..SYNCS {
         let begin = Instant::now();
         file.write_all_at(&[number; 512], 0).map_err(Failure::host("writing a file"))?;
         file.sync_data().map_err(Failure::host("syncing a file"))?;
-        distribution.record_ns(begin.elapsed().as_nanos() as u64);
+        each_ns.push(begin.elapsed().as_nanos() as u64);
     }
-    Ok(distribution)
+    Ok(each_ns)
 }
 
 /// The results of a run.

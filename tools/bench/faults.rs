@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use quorate::cli::failure::Failure;
 use quorate::io::clock::SystemClock;
-use quorate::runtime::ask;
 use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
 use serde_json::{Value, json};
@@ -219,7 +218,8 @@ impl<'a> FaultInjector<'a> {
     /// Waits until a node that is stopping no longer leads.
     fn wait_for_handover(&self, leader: usize) -> Result<(), Failure> {
         let deadline = Instant::now() + PATIENCE;
-        let leads = || self.ask(leader, "status").is_some_and(|status| status["role"] == "leader");
+        let leads =
+            || self.group.ask(leader, "status").is_some_and(|status| status["role"] == "leader");
         while Instant::now() < deadline && leads() {
             self.let_pass(2 * ASK_EVERY)?;
         }
@@ -232,7 +232,7 @@ impl<'a> FaultInjector<'a> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let to = (leader + 1) % self.nodes.len();
-            let answer = self.ask(leader, &format!("transfer {to}")).unwrap_or_default();
+            let answer = self.group.ask(leader, &format!("transfer {to}")).unwrap_or_default();
             let ended = if answer["handing_to"] == to {
                 self.let_pass(UNASKED)?;
                 self.wait_for("the leadership transfer", &[], |statuses| {
@@ -258,7 +258,7 @@ impl<'a> FaultInjector<'a> {
 
     fn take_snapshot(&mut self, leader: usize) -> Result<(), Failure> {
         let refused = |why: String| Failure::during("quorate snapshot", why);
-        let answer = self.ask(leader, "snapshot");
+        let answer = self.group.ask(leader, "snapshot");
         let number = answer.as_ref().and_then(|answer| answer["request"].as_u64());
         let number = number.ok_or_else(|| {
             refused(format!("unexpected response from node {leader}: {answer:?}"))
@@ -329,14 +329,9 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    fn ask(&self, number: usize, request: &str) -> Option<Value> {
-        let answer = ask(&self.nodes[number].node.admin_socket, request).ok()?;
-        serde_json::from_str(&answer).ok()
-    }
-
     /// Polls the status of all nodes except `without`, until `wanted` returns a value.
     fn wait_for<T>(
-        &mut self,
+        &self,
         what: &str,
         without: &[usize],
         wanted: impl Fn(&[Value]) -> Option<T>,
@@ -346,7 +341,7 @@ impl<'a> FaultInjector<'a> {
             let asked = (0..self.nodes.len()).filter(|number| !without.contains(number));
             let status = |number| {
                 thread::sleep(ASK_APART);
-                self.ask(number, "status")
+                self.group.ask(number, "status")
             };
             let statuses: Vec<_> = asked.filter_map(status).collect();
             if statuses.len() + without.len() == self.nodes.len()

@@ -1,49 +1,33 @@
-//! A cluster of real processes in temporary directories: `quorate init`, then one `quorate node` each.
+//! A cluster of real processes in temporary directories: `quorate init` here, then one `quorate node` on each host.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
 
 use quorate::cli::failure::Failure;
-use quorate::cli::launcher::{self, Process};
+use quorate::cli::launcher;
 use quorate::client::Credential;
-use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, told_tier};
-use quorate::io::memory::shared_page::SharedReader;
-use quorate::io::process::{die_with_parent, run_on};
-use quorate::link::EntryStages;
 use quorate::runtime::config::ConfigBuilder;
+use serde_json::Value;
 
+use crate::agent::protocol::Request;
+use crate::agent::write_private;
+use crate::costs::Spent;
+use crate::crowd::wait_for_final_level;
+use crate::fleet::Fleet;
 use crate::floor::Cpus;
+use crate::host::{Directory, Host, Running};
 use crate::hosts::Hosts;
 use crate::load::UNANSWERED_MAX;
 use crate::scratch::Scratch;
+use crate::stages::Sample;
 use crate::uses::Uses;
 
-/// Hidden subcommand: sets the parent-death signal and CPU affinity, then executes another program.
-pub(crate) const BECOME: &str = "bench-become";
-
-/// Bytes from the end of a node's output to show when it exits.
-const OUTPUT_BYTES: usize = 2_000;
-
-/// The arguments of [`BECOME`].
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct BecomeArgs {
-    /// ID of the parent process
-    #[arg(long)]
-    parent: u32,
-    /// Run on these CPUs [default: the parent's CPUs]
-    #[arg(long, value_delimiter = ',')]
-    cpus: Vec<usize>,
-    /// Execute this program with these arguments
-    #[arg(last = true, required = true)]
-    command: Vec<OsString>,
-}
-
 /// Settings of a benchmark cluster.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct GroupSettings {
     /// The `quorate` program.
     pub(crate) program: PathBuf,
@@ -54,8 +38,8 @@ pub(crate) struct GroupSettings {
     /// Parent directory of the temporary data directories.
     pub(crate) dir: PathBuf,
     pub(crate) nodes: usize,
-    /// Network namespaces for the nodes; with `None`, all use loopback.
-    pub(crate) hosts: Option<Hosts>,
+    /// The hosts of the nodes.
+    pub(crate) fleet: Fleet,
     /// `unicast`, `multicast` or `auto`.
     pub(crate) transport: String,
     /// Datagrams are encrypted.
@@ -70,167 +54,243 @@ pub(crate) struct GroupSettings {
     pub(crate) cpus: Cpus,
     /// Extra configuration keys and their values.
     pub(crate) also: Vec<(&'static str, String)>,
-    /// Settings with a value for each node.
+    /// Settings with a value for each node, or for the first few.
     pub(crate) each: Vec<(&'static str, Vec<String>)>,
 }
 
 /// A running cluster. Dropping it kills its nodes and removes its directories.
 pub(crate) struct Group {
     settings: GroupSettings,
-    nodes: Vec<Process>,
-    data: Scratch,
+    processes: Vec<Option<Running>>,
     /// Dropped after the nodes are killed.
-    hot: Option<Scratch>,
+    homes: Vec<Home>,
+    /// What `init` wrote. Nodes on this machine have their data here too.
+    data: Scratch,
+}
+
+/// What a node has on its host.
+struct Home {
+    program: PathBuf,
+    /// Stands for the cluster's directory on another machine.
+    copy: Option<Directory>,
+    hot: Option<Directory>,
+    /// Relative to the cluster's directory, unless it is outside.
+    admin_socket: PathBuf,
 }
 
 impl Group {
     /// Initialises a cluster and starts its nodes.
     pub(crate) fn start(settings: &GroupSettings) -> Result<Self, Failure> {
-        let data = Scratch::new(&settings.dir)?;
-        let memory = Path::new(MEMORY_DIRECTORY);
-        let hot = memory.is_dir().then(|| Scratch::new(memory)).transpose()?;
+        let GroupSettings { fleet, program, node_program, dir, nodes, .. } = settings;
+        let program = fleet.program(node_program.as_ref().unwrap_or(program))?;
+        let data =
+            Scratch::new(&if fleet.is_remote() { std::env::temp_dir() } else { dir.clone() })?;
         found(settings, data.path())?;
-        let nodes = (0..settings.nodes).map(|_| Process::default()).collect();
-        let mut group = Self { settings: settings.clone(), nodes, data, hot };
-        (0..settings.nodes).try_for_each(|number| group.start_node(number))?;
+        let processes = (0..*nodes).map(|_| None).collect();
+        let mut group = Self { settings: settings.clone(), processes, homes: Vec::new(), data };
+        for number in 0..*nodes {
+            let host = fleet.host(number);
+            let socket = group.layers_of(number).check()?.node.admin_socket.clone();
+            let admin_socket = socket.strip_prefix(group.dir()).unwrap_or(&socket).to_owned();
+            let copy = fleet.is_remote().then(|| host.make_dir(dir)).transpose()?;
+            let hot = host.make_memory_dir()?;
+            group.homes.push(Home { program: program.clone(), copy, hot, admin_socket });
+            for name in [&config_name(number), &format!("node-{number}.pem"), "group.key"] {
+                group.send_file(number, name)?;
+            }
+        }
+        (0..*nodes).try_for_each(|number| group.start_node(number))?;
         Ok(group)
     }
 
     /// The namespaces of its nodes, if they have any.
     pub(crate) fn hosts(&self) -> Option<&Hosts> {
-        self.settings.hosts.as_ref()
+        self.settings.fleet.namespaces()
+    }
+
+    fn host(&self, number: usize) -> &Host {
+        self.settings.fleet.host(number)
+    }
+
+    /// The cluster's directory on this host.
+    pub(crate) fn dir(&self) -> &Path {
+        self.data.path()
+    }
+
+    /// A path in the cluster's directory on a node's host.
+    pub(crate) fn path_on(&self, number: usize, name: impl AsRef<Path>) -> PathBuf {
+        self.homes[number].copy.as_ref().map_or(self.dir(), Directory::path).join(name)
+    }
+
+    /// Makes a file of the cluster's directory available on a node's host.
+    pub(crate) fn send_file(&self, number: usize, name: &str) -> Result<(), Failure> {
+        if self.homes[number].copy.is_none() {
+            return Ok(());
+        }
+        let path = self.dir().join(name);
+        let bytes = fs::read(&path).map_err(|error| Failure::file(&path, error))?;
+        self.host(number).call(&Request::Write(self.path_on(number, name), bytes))
     }
 
     /// A configuration file that names the members.
     pub(crate) fn config(&self) -> PathBuf {
-        self.config_of(0)
+        self.dir().join(config_name(0))
     }
 
-    /// Has the cluster issue a credential for the benchmark's sessions.
-    pub(crate) fn issue_credential(&self) -> Result<Credential, Failure> {
-        let mut command = launcher::command(&self.settings.program);
-        command.args(["identity", "issue", "bench", "--config"]).arg(self.config());
-        command.arg("--dir").arg(self.data.path());
-        launcher::run("quorate identity issue", &mut command)?;
-        let file = self.data.path().join("bench.credential");
+    /// Has the cluster issue a credential, and saves it as `NAME.credential` in the cluster's directory.
+    pub(crate) fn issue_credential(&self, name: &str) -> Result<Credential, Failure> {
+        let mut command = vec![self.homes[0].program.clone().into_os_string()];
+        command.extend(["identity", "issue", name].map(OsString::from));
+        command.push(setting("--config", self.path_on(0, config_name(0))));
+        command.push(setting("--dir", self.path_on(0, "")));
+        self.host(0).run("quorate identity issue", command)?;
+        let name = format!("{name}.credential");
+        let file = self.dir().join(&name);
+        if self.homes[0].copy.is_some() {
+            let bytes: Vec<u8> = self.host(0).call(&Request::Read(self.path_on(0, name)))?;
+            write_private(&file, &bytes)?;
+        }
         Credential::load(file).map_err(|error| Failure::during("reading the credential", error))
     }
 
-    /// The configuration file of a node.
-    fn config_of(&self, number: usize) -> PathBuf {
-        self.data.path().join(format!("node-{number}.toml"))
-    }
-
-    /// A node's file, and its values of [`GroupSettings::each`].
+    /// A node's file, and its values of [`GroupSettings::each`]. The paths are those on this host.
     pub(crate) fn layers_of(&self, number: usize) -> ConfigBuilder {
-        let file = ConfigBuilder::new().file(&self.config_of(number));
-        self.settings
-            .each
-            .iter()
-            .fold(file, |layers, (key, values)| layers.set(key, &values[number]))
+        let file = ConfigBuilder::new().file(&self.dir().join(config_name(number)));
+        self.own_settings(number).fold(file, |layers, (key, value)| layers.set(key, value))
     }
 
-    /// The sampled per-entry stage timestamps of each node whose shared page can be read.
-    pub(crate) fn stages(&self) -> Vec<Vec<EntryStages>> {
-        let page = |number| {
-            let tier = told_tier(&self.data.path().join(format!("node-{number}"))).ok()?;
-            let page = SharedReader::open(&tier).ok()?;
-            Some(EntryStages::all(page.layout(), &page.values()))
+    fn own_settings(&self, number: usize) -> impl Iterator<Item = (&'static str, &String)> {
+        self.settings.each.iter().filter_map(move |(key, values)| Some((*key, values.get(number)?)))
+    }
+
+    fn admin_socket(&self, number: usize) -> PathBuf {
+        self.path_on(number, &self.homes[number].admin_socket)
+    }
+
+    fn data_dir(&self, number: usize) -> PathBuf {
+        self.path_on(number, format!("node-{number}"))
+    }
+
+    /// A node's answer to an admin request, if it gives one.
+    pub(crate) fn ask(&self, number: usize, request: &str) -> Option<Value> {
+        self.host(number).call(&Request::Ask(self.admin_socket(number), request.to_owned())).ok()?
+    }
+
+    /// Waits until the cluster accepts runs of commands, and issues credentials.
+    pub(crate) fn wait_until_ready(&self, stop: &AtomicBool) -> Result<(), Failure> {
+        wait_for_final_level(|| self.check().map(|()| self.ask(0, "status")), stop)
+    }
+
+    /// What each node has spent so far.
+    pub(crate) fn spent(&self) -> Vec<Option<Spent>> {
+        let of = |number| -> Option<Spent> {
+            self.host(number).call(&Request::Spent(self.admin_socket(number))).ok()?
         };
-        (0..self.nodes.len()).filter_map(page).collect()
+        (0..self.homes.len()).map(of).collect()
+    }
+
+    /// The sampled stage timestamps of each node.
+    pub(crate) fn stages(&self) -> Vec<Vec<Sample>> {
+        let of = |number| self.host(number).call(&Request::Stages(self.data_dir(number))).ok();
+        (0..self.homes.len()).filter_map(of).collect()
+    }
+
+    /// Each node's resource usage; `None` for a node that is not running.
+    pub(crate) fn uses(&self) -> Vec<Option<Uses>> {
+        let of = |number: usize| -> Option<Uses> {
+            let id = self.processes[number].as_ref()?.id();
+            self.host(number).call(&Request::Uses(id, self.data_dir(number))).ok()?
+        };
+        (0..self.homes.len()).map(of).collect()
     }
 
     /// Kills a node with SIGKILL and waits for it.
     pub(crate) fn kill(&mut self, number: usize) {
-        self.nodes[number].kill();
+        self.processes[number] = None;
     }
 
     /// Waits for a node that was told to stop.
     pub(crate) fn wait_for_exit(
         &mut self,
         number: usize,
-        timeout: std::time::Duration,
+        timeout: Duration,
     ) -> Result<(), Failure> {
-        let begin = std::time::Instant::now();
-        while self.nodes[number].take_exit().is_none() {
+        let Some(process) = self.processes[number].take() else { return Ok(()) };
+        let begin = Instant::now();
+        while process.exit()?.is_none() {
             if begin.elapsed() > timeout {
                 return Err(Failure::during(
                     "quorate node",
                     format!("node {number} does not stop"),
                 ));
             }
-            std::thread::sleep(std::time::Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(5));
         }
         Ok(())
     }
 
     /// Starts a node that is not running.
     pub(crate) fn start_node(&mut self, number: usize) -> Result<(), Failure> {
-        let GroupSettings { program, node_program, hosts, allowed, cpus, each, .. } =
-            &self.settings;
-        let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
-        let mut command = match hosts {
-            Some(hosts) => launcher::command_in(&hosts.name(number), this),
-            None => launcher::command(this),
-        };
-        command.args([BECOME, "--parent", &std::process::id().to_string()]);
-        if !allowed.is_empty() {
-            let allowed: Vec<String> = allowed.iter().map(ToString::to_string).collect();
-            command.args(["--cpus", &allowed.join(",")]);
-        }
-        command.arg("--").arg(node_program.as_ref().unwrap_or(program));
-        let file =
-            File::create(self.output_of(number)).map_err(Failure::host("creating a file"))?;
-        command.stdout(file.try_clone().map_err(Failure::host("creating a file"))?).stderr(file);
-
+        let name = format!("node-{number}");
         let mut set = Vec::new();
-        if let Some(hot) = &self.hot {
-            set.push(setting("node.hot_dir", hot.path().join(format!("node-{number}"))));
+        if let Some(hot) = &self.homes[number].hot {
+            set.push(setting("node.hot_dir", hot.path().join(&name)));
         }
-        if !cpus.is_empty() {
-            set.push(setting("threads.core.cpu", cpus[(1 + number) % cpus.len()].to_string()));
+        if let Some(cpu) = self.settings.fleet.core_cpu(number, &self.settings.cpus) {
+            set.push(setting("threads.core.cpu", cpu.to_string()));
         }
-        set.extend(each.iter().map(|(key, values)| setting(key, &values[number])));
-        self.nodes[number] = Process::start_node(&mut command, &self.config_of(number), set)?;
+        set.extend(self.own_settings(number).map(|(key, value)| setting(key, value)));
+        let agent: u32 = self.host(number).call(&Request::Hello)?;
+        let config = self.path_on(number, config_name(number));
+        let mut words: Vec<OsString> = vec!["node".into(), "--config".into(), config.into()];
+        words.extend(set.into_iter().flat_map(|pair| ["--set".into(), pair]));
+        words.extend(["--with-parent", &agent.to_string()].map(OsString::from));
+        self.processes[number] = Some(self.start_on(number, &name, words)?);
         Ok(())
     }
 
-    /// The file with a node's stdout and stderr.
-    fn output_of(&self, number: usize) -> PathBuf {
-        self.data.path().join(format!("node-{number}.out"))
-    }
-
-    /// Each node's resource usage; `None` for a node that is not running.
-    pub(crate) fn uses(&self) -> Vec<Option<Uses>> {
-        let of = |(number, node): (usize, &Process)| {
-            Uses::read(node.id()?, &self.data.path().join(format!("node-{number}")))
-        };
-        self.nodes.iter().enumerate().map(of).collect()
+    /// Starts a subcommand of the nodes' program on a node's host. Its output goes to `NAME.out`.
+    pub(crate) fn start_on(
+        &self,
+        number: usize,
+        name: &str,
+        mut words: Vec<OsString>,
+    ) -> Result<Running, Failure> {
+        let GroupSettings { fleet, allowed, .. } = &self.settings;
+        words.insert(0, self.homes[number].program.clone().into());
+        let cpus = if fleet.is_remote() { Vec::new() } else { allowed.clone() };
+        self.host(number).start(words, cpus, self.path_on(number, format!("{name}.out")))
     }
 
     /// Sends a signal to a node's process.
     pub(crate) fn signal(&self, number: usize, signal: &str) -> Result<(), Failure> {
-        let process = self.nodes[number].id();
+        let process = self.processes[number].as_ref();
         let process = process.ok_or_else(|| Failure::during("kill", "the node is not running"))?;
-        let mut kill = Command::new("kill");
-        launcher::run("kill", kill.args([format!("-{signal}"), process.to_string()])).map(drop)
+        self.host(number).call(&Request::Signal(process.id(), signal.to_owned()))
     }
 
     /// Fails if a node has exited unexpectedly. The error includes the end of its output.
-    pub(crate) fn check(&mut self) -> Result<(), Failure> {
-        let mut nodes = self.nodes.iter_mut().enumerate();
-        let exited = nodes.find_map(|(number, node)| Some((number, node.take_exit()?)));
-        let Some((number, status)) = exited else { return Ok(()) };
-        let output = fs::read(self.output_of(number)).unwrap_or_default();
-        let end = String::from_utf8_lossy(&output[output.len().saturating_sub(OUTPUT_BYTES)..]);
-        let cause = format!("node {number} exited ({status}): {}", end.trim());
-        Err(Failure::during("quorate node", cause))
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        for (number, process) in self.processes.iter().enumerate() {
+            let Some(process) = process else { continue };
+            let checked = process.check(&format!("node {number}"));
+            checked.map_err(|cause| Failure::during("quorate node", cause))?;
+        }
+        Ok(())
     }
+}
+
+fn config_name(number: usize) -> String {
+    format!("node-{number}.toml")
+}
+
+pub(crate) fn this_program() -> Result<PathBuf, Failure> {
+    std::env::current_exe().map_err(Failure::host("finding this program"))
 }
 
 /// The `quorate` program in the same directory as this one.
 pub(crate) fn program_beside() -> Result<PathBuf, Failure> {
-    let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
+    let this = this_program()?;
     let program = this.with_file_name("quorate");
     if program.is_file() {
         return Ok(program);
@@ -248,24 +308,6 @@ pub(crate) fn output_addresses(nodes: usize) -> Result<(&'static str, Vec<String
     Ok(("output.listen", addresses.map_err(Failure::host("finding a port"))?))
 }
 
-/// The process of [`BECOME`]. Returns only on failure.
-pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
-    let [program, arguments @ ..] = &args.command[..] else {
-        return Failure::usage("no program to execute");
-    };
-    if let Err(error) = die_with_parent(args.parent) {
-        return Failure::during("setting the parent-death signal", error);
-    }
-    if !args.cpus.is_empty()
-        && let Err(error) = run_on(&args.cpus)
-    {
-        return Failure::during("setting the CPU affinity", error);
-    }
-    // The parent-death signal survives `exec`.
-    let error = Command::new(program).args(arguments).exec();
-    Failure::during("executing the program", error)
-}
-
 fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     let [leader, follower] = &settings.durability;
     let mut command = launcher::command(&settings.program);
@@ -273,10 +315,10 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     if let Some(service) = &settings.service {
         command.args(["--service", service]);
     }
-    match &settings.hosts {
-        Some(hosts) => {
+    match settings.fleet.members() {
+        Some(members) => {
             let list = dir.join("members.csv");
-            fs::write(&list, hosts.members()).map_err(Failure::host("writing the member list"))?;
+            fs::write(&list, members).map_err(Failure::host("writing the member list"))?;
             command.arg("--members").arg(list);
         }
         None => {
@@ -297,7 +339,8 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     launcher::run("quorate init", command.arg("--dir").arg(dir)).map(drop)
 }
 
-fn setting(key: &str, value: impl AsRef<std::ffi::OsStr>) -> OsString {
+/// `KEY=VALUE`.
+pub(crate) fn setting(key: &str, value: impl AsRef<std::ffi::OsStr>) -> OsString {
     let mut text = OsString::from(key);
     text.push("=");
     text.push(value);

@@ -19,6 +19,7 @@ macro_rules! println {
     ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
 }
 
+mod agent;
 mod append;
 mod bare;
 mod batched;
@@ -31,13 +32,16 @@ mod compare;
 mod costs;
 mod crowd;
 mod doctor;
+mod exchange;
 mod failover;
 mod faults;
+mod fleet;
 mod flood;
 mod floor;
 mod foreign_traffic;
 mod group;
 mod hiccups;
+mod host;
 mod hosts;
 mod jitter;
 mod journal;
@@ -59,6 +63,7 @@ mod soak;
 mod stages;
 mod stream_end;
 mod subject;
+mod suite;
 mod sustain;
 mod sweep;
 mod tag;
@@ -83,6 +88,7 @@ use publish::PublishArgs;
 use service::ServiceArgs;
 use settings::{LoadArgs, RttArgs};
 use soak::SoakArgs;
+use suite::SuiteArgs;
 use sustain::SustainArgs;
 use sweep::SweepArgs;
 use tag::TagArgs;
@@ -91,7 +97,10 @@ const GROUPS: Groups = &[
     ("Check the host", &["doctor", "jitter", "clock", "floor"]),
     (
         "Measure a cluster",
-        &["rtt", "sweep", "capacity", "sustain", "overload", "publish", "failover", "soak"],
+        &[
+            "suite", "rtt", "sweep", "capacity", "sustain", "overload", "publish", "failover",
+            "soak",
+        ],
     ),
     ("Measure your service or deployment", &["service", "drive"]),
     ("Measure a component", &["stream", "flood", "journal", "tag"]),
@@ -125,6 +134,8 @@ Examples:
   quorate-bench floor --rate 10000
   quorate-bench floor --nodes 5 --json | tail -n 1")]
     Floor(LoadArgs),
+    /// Measure latency, throughput and failover here or on three hosts, and write one report
+    Suite(SuiteArgs),
     /// Measure a cluster's commit latency against the baselines
     Rtt(RttArgs),
     /// Measure latency at increasing rates until the cluster saturates
@@ -173,8 +184,15 @@ Examples:
     Forward(ChildArgs),
     #[command(name = batched::NODE, hide = true)]
     Batched(batched::NodeArgs),
-    #[command(name = group::BECOME, hide = true)]
-    Become(group::BecomeArgs),
+    #[command(name = agent::BECOME, hide = true)]
+    Become(agent::BecomeArgs),
+    #[command(name = agent::protocol::AGENT, hide = true)]
+    Agent {
+        /// Clean up and exit after this many seconds without a heartbeat
+        timeout_s: u64,
+    },
+    #[command(name = exchange::EXCHANGE, hide = true)]
+    Exchange(exchange::ExchangeArgs),
 }
 
 fn main() -> ExitCode {
@@ -194,26 +212,29 @@ fn run(verb: &Verb) -> Outcome {
         Verb::Jitter(args) => jitter::run(args, &*stop_on_signal()?),
         Verb::Clock(args) => clock::run(args, &*stop_on_signal()?),
         Verb::Floor(args) => round_trip::floor(args, &*stop_on_signal()?),
-        Verb::Rtt(args) => round_trip::rtt(args, &*stop_on_signal()?),
+        Verb::Rtt(args) => round_trip::rtt(args),
         Verb::Sweep(args) => sweep::run(args, &*stop_on_signal()?),
         Verb::Stream(args) => ping_pong::run(args, &*stop_on_signal()?),
         Verb::Flood(args) => flood::run(args, &*stop_on_signal()?),
-        Verb::Capacity(args) => capacity::run(args, &*stop_on_signal()?),
+        Verb::Capacity(args) => capacity::run(args),
         Verb::Sustain(args) => sustain::run(args, &*stop_on_signal()?),
         Verb::Overload(args) => overload::run(args, &*stop_on_signal()?),
         Verb::Publish(args) => publish::run(args, &*stop_on_signal()?),
-        Verb::Service(args) => service::run(args, &*stop_on_signal()?),
+        Verb::Service(args) => service::run(args),
         Verb::Drive(args) => drive::run(args, &*stop_on_signal()?),
-        Verb::Failover(args) => failover::run(args, &*stop_on_signal()?),
+        Verb::Failover(args) => failover::run(args),
         Verb::Soak(args) => soak::run(args, &*stop_on_signal()?),
         Verb::Journal(args) => journal::run(args, &*stop_on_signal()?),
         Verb::Tag(args) => tag::run(args, &*stop_on_signal()?),
+        Verb::Suite(args) => suite::run(args, &*stop_on_signal()?),
+        Verb::Exchange(args) => exchange::run(args),
+        Verb::Agent { timeout_s } => agent::serve(*timeout_s),
         Verb::Compare(args) => compare::run(args),
         Verb::Report(args) => page::run(args),
         Verb::Echo(args) => floor::run_echo(args).map(|()| true),
         Verb::Forward(args) => floor::run_forward(args).map(|()| true),
         Verb::Batched(args) => batched::run_node(args).map(|()| true),
-        Verb::Become(args) => Err(group::run_become(args)),
+        Verb::Become(args) => Err(agent::run_become(args)),
     }?;
     Ok(if is_valid { EXIT_DONE } else { EXIT_FINDINGS })
 }

@@ -61,7 +61,7 @@ pub(crate) fn run(args: &OverloadArgs, stop: &AtomicBool) -> Result<bool, Failur
     let environment = Environment::read();
     let load = Load { command_us, warm_up_ns: plan.warm_up_ns, measure_ns: plan.measure_ns };
     let measure = |max_age| -> Result<Measured, Failure> {
-        let mut nodes = Group::start(&cluster)?;
+        let nodes = Group::start(&cluster)?;
         let mut config = ClientConfig::of(&settings_of(&nodes, 1)?[0]);
         config.shared_memory = false;
         config.timeout = Duration::from_secs(timeout);

@@ -100,8 +100,8 @@ pub(crate) fn run(args: &PublishArgs, stop: &AtomicBool) -> Result<bool, Failure
 }
 
 fn round(settings: &GroupSettings, plan: &Plan, stop: &AtomicBool) -> Result<Measured, Failure> {
-    let (silent, _) = Cluster::run(settings, |cluster| cluster.saturate(false, plan, stop))?;
-    Cluster::run(settings, |cluster| {
+    let (silent, _) = Cluster::run(settings, stop, |cluster| cluster.saturate(false, plan, stop))?;
+    Cluster::run(settings, stop, |cluster| {
         let (publishing, commands) = cluster.saturate(true, plan, stop)?;
         let leader = cluster.leader()?;
         let subscriber = cluster.subscribe(leader, Start::At(1))?;
@@ -130,15 +130,17 @@ impl Cluster {
     /// Starts a cluster for the duration of `work`.
     fn run<T>(
         settings: &GroupSettings,
+        stop: &AtomicBool,
         work: impl FnOnce(&Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
-        let mut group = Group::start(&GroupSettings {
+        let group = Group::start(&GroupSettings {
             node_program: Some(this),
             also: vec![("snapshot.interval_bytes", "0".to_owned())],
             each: vec![output_addresses(settings.nodes)?],
             ..settings.clone()
         })?;
+        group.wait_until_ready(stop)?;
         let result = work(&Self { nodes: settings_of(&group, settings.nodes)? });
         group.check()?; // a node's exit explains more than the client's timeout
         result

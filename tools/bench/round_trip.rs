@@ -10,8 +10,9 @@ use serde_json::{Map, Value, json};
 use crate::commit::Commit;
 use crate::distribution::{PERCENTILES, Unit};
 use crate::environment::Environment;
+use crate::fleet::Fleet;
 use crate::floor::Floor;
-use crate::report::{Validity, heading, ratio_row, ratios_json, row, series_json};
+use crate::report::{heading, ratio_row, ratios_json, row, series_json};
 use crate::rounds::{Series, ratios, run};
 use crate::settings::{FLOOR_PAYLOAD_MAX, LoadArgs, RATE_MAX, RttArgs, within};
 use crate::shared_memory;
@@ -21,14 +22,16 @@ use crate::subject::Subject;
 /// Runs `floor`: the baselines alone. Returns whether the run is valid.
 pub(crate) fn floor(args: &LoadArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     within("--payload", args.payload as u64, 0, FLOOR_PAYLOAD_MAX as u64)?;
-    measure("floor", args, None, stop)
+    measure("floor", args, None, &Fleet::here(), stop)
 }
 
 /// Runs `rtt`: the baselines and a cluster. Returns whether the run is valid.
-pub(crate) fn rtt(args: &RttArgs, stop: &AtomicBool) -> Result<bool, Failure> {
+pub(crate) fn rtt(args: &RttArgs) -> Result<bool, Failure> {
     within("--payload", args.load.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
     within("--strangers", args.strangers, 0, RATE_MAX)?;
-    measure("rtt", &args.load, Some(args), stop)
+    args.fleet.run(args.load.turns.nodes, |fleet, stop| {
+        measure("rtt", &args.load, Some(args), fleet, stop)
+    })
 }
 
 /// Measures the baselines, interleaved with the cluster if `rtt` is given.
@@ -36,6 +39,7 @@ fn measure(
     verb: &'static str,
     args: &LoadArgs,
     rtt: Option<&RttArgs>,
+    fleet: &Fleet,
     stop: &AtomicBool,
 ) -> Result<bool, Failure> {
     let strangers = rtt.map_or(0, |rtt| rtt.strangers);
@@ -54,7 +58,12 @@ fn measure(
     let skeleton = turns.skeleton(args.payload, &cpus);
     let raw_udp = Floor::raw_udp(turns.floor(args.payload.min(FLOOR_PAYLOAD_MAX), &cpus));
     let mut subjects: Vec<Box<dyn Subject>> = vec![Box::new(skeleton), Box::new(raw_udp)];
-    if let Some(settings) = group_settings {
+    if fleet.is_remote() {
+        // The baselines run on loopback, so they say nothing about another network.
+        subjects.clear();
+    }
+    if let Some(mut settings) = group_settings {
+        settings.fleet = fleet.clone();
         if strangers > 0 {
             let commit = Commit::new(settings.clone(), args.payload);
             subjects.push(Box::new(commit.with_foreign_traffic(strangers)));
@@ -69,7 +78,9 @@ fn measure(
         eprintln!("round {:>3}  {name:<10} p50 {p50:>8} us", round + 1);
     })?;
 
-    let mut validity = Validity::of_host(&environment, stop);
+    let mut report = Map::new();
+    report.insert("verb".to_owned(), json!(verb));
+    let mut validity = fleet.finish(&environment, stop, &mut report)?;
     for series in &all {
         crate::report::judge(&mut validity, series, &plan);
     }
@@ -87,13 +98,13 @@ fn measure(
         }
         println!("{}", row("  host hiccups", &series.hiccups(), Unit::Microseconds));
     }
-    println!("ratio, median over rounds");
+    if !fleet.is_remote() {
+        println!("ratio, median over rounds");
+    }
     for (subject, base) in pairs(&all) {
         let name = format!("{} / {}", subject.name, base.name);
         println!("{}", ratio_row(&name, &ratios(subject, base)));
     }
-    let mut report = Map::new();
-    report.insert("verb".to_owned(), json!(verb));
     print!("{}", stages::summarize(&all, &mut report));
     println!("{}", heading("shared memory, ns"));
     println!("{}", row("round trip between threads", &shared_memory, Unit::Nanoseconds));

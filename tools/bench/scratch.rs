@@ -23,6 +23,7 @@ impl Scratch {
     /// Creates a directory in `parent`, after removing abandoned ones there.
     pub(crate) fn new(parent: &Path) -> Result<Self, Failure> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
+        let parent = &std::path::absolute(parent).map_err(|error| Failure::file(parent, error))?;
         remove_abandoned(parent);
         loop {
             let number = NUMBER.fetch_add(1, Ordering::Relaxed);

@@ -25,8 +25,8 @@ use crate::drive::commands::{CommandArgs, Counter, Syntax};
 use crate::drive::pattern::Commands;
 use crate::drive::{RATES_MAX, SESSIONS_MAX};
 use crate::environment::Environment;
+use crate::fleet::{Fleet, FleetArgs};
 use crate::group::{GroupSettings, program_beside};
-use crate::report::Validity;
 use crate::settings::{GroupArgs, RATE_MAX, TurnArgs, distinct, within};
 
 /// No cluster takes less time for a command.
@@ -78,7 +78,7 @@ pub(crate) struct ServiceArgs {
     #[arg(long)]
     in_flight: Option<usize>,
     /// Read this public stream from the first node during each load
-    #[arg(long, value_name = "STREAM")]
+    #[arg(long, value_name = "STREAM", conflicts_with = "host")]
     subscribe: Option<StreamName>,
     /// Also measure the built-in echo service with the same commands, and print the ratios
     #[arg(long, conflicts_with = "against")]
@@ -96,14 +96,21 @@ pub(crate) struct ServiceArgs {
     turns: TurnArgs,
     #[command(flatten)]
     group: GroupArgs,
+    #[command(flatten)]
+    fleet: FleetArgs,
 }
 
 /// Runs the subcommand. Returns whether the run is valid.
-pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure> {
+pub(crate) fn run(args: &ServiceArgs) -> Result<bool, Failure> {
+    args.fleet.run(args.turns.nodes, |fleet, stop| run_on(args, fleet, stop))
+}
+
+fn run_on(args: &ServiceArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool, Failure> {
     let ServiceArgs { turns, group, .. } = args;
     let (plan, cpus) = (turns.plan(0)?, turns.cpus()?);
     let settings = GroupSettings {
         service: args.service.clone(),
+        fleet: fleet.clone(),
         also: args.changes.clone(),
         ..group.settings(turns.nodes, &cpus)?
     };
@@ -147,7 +154,8 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
         measured?;
     }
 
-    let mut validity = Validity::of_host(&environment, stop);
+    let mut hosts = Map::new();
+    let mut validity = fleet.finish(&environment, stop, &mut hosts)?;
     for why in all.iter().flat_map(Comparison::faults) {
         validity.add(why);
     }
@@ -164,6 +172,7 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
     print!("{}", validity.to_text());
 
     let mut report = Map::from_iter([("verb".to_owned(), json!("service"))]);
+    report.extend(hosts);
     validity.insert(&mut report);
     report.insert("loads".to_owned(), all.iter().map(Comparison::to_json).collect());
     let mut settings = turns.to_json(&cpus);

@@ -13,6 +13,7 @@ use quorate::runtime::config::{Idle, RungName, TransportKind, units};
 pub(crate) use quorate_tools::bench::limits::{RATE_MAX, distinct, seconds, within};
 use serde_json::{Map, Value, json};
 
+use crate::fleet::{Fleet, FleetArgs};
 use crate::floor::{Cpus, Floor, FloorSettings};
 use crate::group::{GroupSettings, program_beside};
 use crate::output::Output;
@@ -98,20 +99,22 @@ pub(crate) struct RttArgs {
     pub(crate) load: LoadArgs,
     /// Also measure the cluster (as `beset`) while it receives this many datagrams per second with
     /// a wrong key or cluster ID
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, default_value_t = 0, conflicts_with = "host")]
     pub(crate) strangers: u64,
     /// Also measure a client that uses shared memory instead of UDP (as `shm_commit`)
-    #[arg(long)]
+    #[arg(long, conflicts_with = "host")]
     pub(crate) shared_memory: bool,
     #[command(flatten)]
     pub(crate) group: GroupArgs,
+    #[command(flatten)]
+    pub(crate) fleet: FleetArgs,
 }
 
 impl GroupArgs {
     /// The settings of the cluster to measure.
     pub(crate) fn settings(&self, nodes: usize, cpus: &Cpus) -> Result<GroupSettings, Failure> {
         Ok(GroupSettings {
-            hosts: None,
+            fleet: Fleet::here(),
             program: self.program.clone().map_or_else(program_beside, Ok)?,
             node_program: None,
             service: Some("echo".to_owned()),

@@ -1,12 +1,16 @@
 //! Per-stage latency of commands: joins the nodes' sampled timestamps with the client's send and reply
-//! times. All of them come from this machine's clock.
+//! times. No time is subtracted from that of another machine's clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
+use std::path::Path;
 
 use quorate::io::clock::SystemClock;
+use quorate::io::memory::hot_tier::told_tier;
+use quorate::io::memory::shared_page::SharedReader;
 use quorate::link::{EntryStages, Stage};
 use quorate::types::{Nanos, Sequence};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::distribution::{Distribution, Unit};
@@ -17,6 +21,9 @@ use crate::rounds::Series;
 /// `quorum`, and has one sample per follower.
 const PARTS: [&str; 8] =
     ["ingress", "appended", "sent", "quorum", "applied", "replied", "returned", "follower"];
+/// The stages if the leader has another clock than the client.
+const REMOTE_PARTS: [&str; 7] =
+    ["ingress+returned", "appended", "sent", "quorum", "applied", "replied", "follower"];
 /// The leader's trace points, in order.
 const LED: [Stage; 6] =
     [Stage::Received, Stage::Appended, Stage::Sent, Stage::Quorum, Stage::Applied, Stage::Replied];
@@ -73,49 +80,92 @@ impl Calls {
     }
 }
 
+/// What one node has recorded about an entry, by its own clock.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Sample {
+    sequence: u64,
+    chain: u32,
+    /// The times of [`LED`], if the node led.
+    led: Option<[u64; LED.len()]>,
+    follower_ns: Option<u64>,
+}
+
+impl Sample {
+    /// The samples of a node on this host.
+    pub(crate) fn read(data_dir: &Path) -> Option<Vec<Self>> {
+        let page = SharedReader::open(&told_tier(data_dir).ok()?).ok()?;
+        Some(EntryStages::all(page.layout(), &page.values()).iter().map(Self::of).collect())
+    }
+
+    fn of(entry: &EntryStages) -> Self {
+        let led: Vec<_> = LED.iter().filter_map(|stage| Some(entry.at(*stage)?.0)).collect();
+        Self {
+            sequence: entry.sequence.0,
+            chain: entry.chain.0,
+            led: led.try_into().ok(),
+            follower_ns: entry.between(Stage::Received, Stage::Acknowledged),
+        }
+    }
+}
+
 /// One latency distribution per stage.
-pub(crate) struct Stages([Distribution; PARTS.len()]);
+pub(crate) struct Stages(Vec<(&'static str, Distribution)>);
 
 impl Stages {
     /// Covers the commands sent at or after `since` whose samples the nodes still hold.
-    pub(crate) fn of(calls: &Calls, nodes: &[Vec<EntryStages>], since: Nanos) -> Self {
-        let mut parts: [_; PARTS.len()] = std::array::from_fn(|_| Distribution::new());
-        let led = nodes.iter().flatten().filter(|entry| entry.at(Stage::Replied).is_some());
-        let led: BTreeMap<_, _> = led.map(|entry| (entry.sequence, entry)).collect();
+    pub(crate) fn of(
+        calls: &Calls,
+        nodes: &[Vec<Sample>],
+        since: Nanos,
+        is_one_clock: bool,
+    ) -> Self {
+        let names = if is_one_clock { &PARTS[..] } else { &REMOTE_PARTS[..] };
+        let mut parts: Vec<_> = names.iter().map(|name| (*name, Distribution::new())).collect();
+        let led = nodes
+            .iter()
+            .flatten()
+            .filter_map(|entry| Some((entry.sequence, (entry.chain, entry.led?))));
+        let led: BTreeMap<_, _> = led.collect();
         let mut known = BTreeMap::new();
         for call in calls.answered.iter().filter(|call| call.sent >= since) {
-            let Some(entry) = led.get(&call.sequence) else { continue };
-            let at = LED.map(|stage| entry.at(stage));
-            let times = [Some(call.sent)].into_iter().chain(at).chain([Some(call.answered)]);
-            let times: Option<Vec<_>> = times.collect();
-            let Some(times) = times else { continue };
-            for (part, pair) in parts.iter_mut().zip(times.windows(2)) {
+            let Some(&(chain, times)) = led.get(&call.sequence.0) else { continue };
+            let [received, .., replied] = times;
+            let mut took: Vec<_> =
+                times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+            if is_one_clock {
                 // A duty cycle's timestamp may be slightly earlier than the send of a command that it handles.
-                part.record_ns(pair[1].0.saturating_sub(pair[0].0));
+                took.insert(0, received.saturating_sub(call.sent.0));
+                took.push(call.answered.0.saturating_sub(replied));
+            } else {
+                let on_leader = replied.saturating_sub(received);
+                took.insert(0, call.answered.since(call.sent).saturating_sub(on_leader));
             }
-            known.insert(call.sequence, entry.chain);
+            for ((_, part), ns) in parts.iter_mut().zip(took) {
+                part.record_ns(ns);
+            }
+            known.insert(call.sequence.0, chain);
         }
         for entry in nodes.iter().flatten() {
             if known.get(&entry.sequence) == Some(&entry.chain)
-                && let Some(took) = entry.between(Stage::Received, Stage::Acknowledged)
+                && let Some(took) = entry.follower_ns
             {
-                parts[PARTS.len() - 1].record_ns(took);
+                parts[names.len() - 1].1.record_ns(took);
             }
         }
         Self(parts)
     }
 
-    /// Merges the stages of several rounds.
+    /// Merges the stages of one or more rounds.
     fn merged(rounds: &[&Self]) -> Self {
-        let part = |at: usize| {
-            let all: Vec<_> = rounds.iter().map(|stages| &stages.0[at]).collect();
-            Distribution::merged(&all)
-        };
-        Self(std::array::from_fn(part))
+        let parts = rounds[0].parts().enumerate().map(|(at, (name, _))| {
+            let all: Vec<_> = rounds.iter().map(|stages| &stages.0[at].1).collect();
+            (name, Distribution::merged(&all))
+        });
+        Self(parts.collect())
     }
 
     fn parts(&self) -> impl Iterator<Item = (&'static str, &Distribution)> {
-        PARTS.into_iter().zip(&self.0)
+        self.0.iter().map(|(name, part)| (*name, part))
     }
 }
 
@@ -156,7 +206,7 @@ mod tests {
     use super::*;
 
     /// The samples of a node whose entry `sequence` reached each stage at the given time.
-    fn shown(sequence: u64, times: &[(Stage, u64)]) -> Vec<EntryStages> {
+    fn shown(sequence: u64, times: &[(Stage, u64)]) -> Vec<Sample> {
         let words = SharedWords::default();
         let (position, sequence) = (Position(96), Sequence(sequence));
         words.stage_row(0).begin(Predecessor {
@@ -169,7 +219,7 @@ mod tests {
             words.stage_row(0).of(*stage).store(*at, Relaxed);
         }
         let layout = Layout::parse(&SharedWords::layout()).expect("our own");
-        EntryStages::all(&layout, &words.values())
+        EntryStages::all(&layout, &words.values()).iter().map(Sample::of).collect()
     }
 
     #[test]
@@ -189,12 +239,19 @@ mod tests {
         let leader = shown(8, &times.collect::<Vec<_>>());
         let follower = shown(8, &[(Stage::Received, 90), (Stage::Acknowledged, 120)]);
         let nodes = [leader, follower];
-        let stages = Stages::of(&calls, &nodes, Nanos(2_000));
+        let stages = Stages::of(&calls, &nodes, Nanos(2_000), true);
         let longest = stages.parts().map(|(_, part)| (part.count(), part.max_ns().unwrap_or(0)));
         let expected = [100, 10, 40, 350, 20, 80, 200, 30].map(|ns| (1, ns));
         assert_eq!(longest.collect::<Vec<_>>(), expected);
         assert_eq!(expected[..7].iter().map(|(_, ns)| ns).sum::<u64>(), 800);
-        let none = Stages::of(&calls, &nodes, Nanos(2_001));
+        let none = Stages::of(&calls, &nodes, Nanos(2_001), true);
         assert!(none.parts().all(|(_, part)| part.count() == 0), "that was the warm-up");
+
+        // The client's clock is now far ahead of the leader's.
+        calls.answered[0].sent = Nanos(72_000);
+        calls.answered[0].answered = Nanos(72_800);
+        let apart = Stages::of(&calls, &nodes, Nanos(0), false);
+        let longest: Vec<_> = apart.parts().filter_map(|(_, part)| part.max_ns()).collect();
+        assert_eq!(longest, [300, 10, 40, 350, 20, 80, 30]);
     }
 }

@@ -145,8 +145,9 @@ impl SustainArgs {
         plan: &Plan,
         stop: &AtomicBool,
     ) -> Result<(Group, Vec<Settings>, Crowd), Failure> {
-        let mut group = Group::start(&GroupSettings { also, ..settings.clone() })?;
+        let group = Group::start(&GroupSettings { also, ..settings.clone() })?;
         let nodes = settings_of(&group, settings.nodes)?;
+        group.wait_until_ready(stop)?;
         let crowd = Crowd::open(&nodes[0], Workload::saturating(self.payload), None, stop);
         group.check()?;
         let mut crowd = crowd?;
@@ -161,7 +162,7 @@ impl SustainArgs {
         stop: &AtomicBool,
     ) -> Result<Stretch, Failure> {
         let no_snapshots = vec![("snapshot.interval_bytes", "0".to_owned())];
-        let (mut group, _, mut crowd) = self.start(settings, no_snapshots, plan, stop)?;
+        let (group, _, mut crowd) = self.start(settings, no_snapshots, plan, stop)?;
         let (begin, clock) = (SystemTime::now(), Instant::now());
         let times = crowd.send_for(plan.measure_ns, stop)?;
         let when = When { begin, lasted: clock.elapsed() };
@@ -185,7 +186,7 @@ impl SustainArgs {
             ("retention.size_bytes", (self.retain * MIB).to_string()),
             ("snapshot.interval_bytes", (self.retain * MIB / SNAPSHOTS).to_string()),
         ];
-        let (mut group, nodes, mut crowd) = self.start(settings, limits, plan, stop)?;
+        let (group, nodes, mut crowd) = self.start(settings, limits, plan, stop)?;
         long.uses = vec![Vec::new(); nodes.len()];
         for second in 0..self.long_seconds as usize {
             let (begin, clock, mut times) =

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use quorate::io::process::resident_bytes;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// Tolerated memory growth: a percentage or a number of bytes, whichever is larger.
@@ -17,7 +18,7 @@ const LOOKS_MIN: usize = 9;
 const BLOCK_BYTES: u64 = 512;
 
 /// One sample of a node's resource usage.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Uses {
     /// Resident memory, including mapped segments.
     pub(crate) memory_bytes: u64,

@@ -7,6 +7,9 @@
 mod example;
 #[path = "../../support/group.rs"]
 mod group;
+#[path = "../../../tools/bench/hosts.rs"]
+#[allow(dead_code)] // the links keep their offloads here
+mod hosts;
 #[path = "../../support/log_files/program.rs"]
 #[allow(dead_code, unreachable_pub)] // it is for the tests of another program, too
 mod program;
@@ -26,6 +29,8 @@ mod rtt;
 mod runs;
 mod service;
 mod soak;
+mod ssh_hosts;
 mod stream;
+mod suite;
 mod sweep;
 mod tag;

@@ -10,12 +10,12 @@ use std::time::{Duration, Instant, SystemTime};
 use quorate::cli::failure::Failure;
 use quorate::client::ClientConfig;
 use quorate::io::process::run_on;
-use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
 use quorate::subscribe::{Start, Subscriber};
 
 use super::longest_cycle::LongestCycle;
 use super::turn::Candidate;
+use crate::group::Group;
 
 /// How often the node is asked for its newest snapshot. Two snapshots within this time count as one.
 const SNAPSHOT_POLL: Duration = Duration::from_secs(1);
@@ -42,6 +42,7 @@ pub(super) struct Received {
 
 /// Runs `load`, which warms up and then measures for the given times. The threads run on the CPUs of the nodes.
 pub(super) fn observe<T>(
+    group: &Group,
     nodes: &[Settings],
     candidate: &Candidate<'_>,
     [warm_up, measured]: [Duration; 2],
@@ -52,7 +53,7 @@ pub(super) fn observe<T>(
     let subscriber = stream.map(subscribe).transpose().map_err(subscriber_failed)?;
     let (begin, ended) = (Instant::now() + warm_up, &AtomicBool::new(false));
     thread::scope(|scope| {
-        let counter = scope.spawn(move || poll_nodes(nodes, candidate, ended));
+        let counter = scope.spawn(move || poll_nodes(group, nodes, candidate, ended));
         let reader = subscriber.map(|subscriber| {
             scope.spawn(move || receive(subscriber, &(begin..begin + measured), cpus, ended))
         });
@@ -73,6 +74,7 @@ fn unpin(cpus: &[usize]) -> Result<(), Failure> {
 }
 
 fn poll_nodes(
+    group: &Group,
     nodes: &[Settings],
     candidate: &Candidate<'_>,
     ended: &AtomicBool,
@@ -82,7 +84,7 @@ fn poll_nodes(
     loop {
         thread::park_timeout(SNAPSHOT_POLL);
         let is_last = ended.load(Ordering::Relaxed);
-        let status = ask_value(&nodes[0].node.admin_socket, "status").unwrap_or_default();
+        let status = group.ask(0, "status").unwrap_or_default();
         positions.extend(status["snapshot"]["newest"]["position"].as_u64());
         LongestCycle::update(&mut longest_cycle, nodes, candidate.schema);
         if is_last {

@@ -11,7 +11,7 @@ use quorate::typed::Schema;
 use quorate_tools::codec::Codec;
 
 use super::observers::{Observed, observe};
-use crate::crowd::{Crowd, Script, Workload, wait_for_final_level};
+use crate::crowd::{Crowd, Script, Workload};
 use crate::distribution::Distribution;
 use crate::drive::generator::Generator;
 use crate::drive::pattern::Commands;
@@ -75,28 +75,29 @@ impl Candidate<'_> {
         if self.stream.is_some() {
             settings.each.push(output_addresses(settings.nodes)?);
         }
-        let mut group = Group::start(&settings)?;
-        let turn = self.measure(&settings_of(&group, settings.nodes)?, offer, plan, stop);
+        let group = Group::start(&settings)?;
+        let turn = self.measure(&group, &settings_of(&group, settings.nodes)?, offer, plan, stop);
         group.check()?; // a node's exit explains more than the client's timeout
         if stop.load(Ordering::Relaxed) { Err(Failure::interrupted()) } else { turn }
     }
 
     fn measure(
         &self,
+        group: &Group,
         nodes: &[Settings],
         offer: Offer,
         plan: &Plan,
         stop: &AtomicBool,
     ) -> Result<Turn, Failure> {
         let node = &nodes[0];
-        wait_for_final_level(node, stop)?;
+        group.wait_until_ready(stop)?;
         if !self.setup.is_empty() {
             let sent = Crowd::send_once(node, self.setup, stop);
             sent.map_err(|failure| Failure::during("--setup", failure))?;
         }
         let [warm_up, lasted] = [plan.warm_up_ns, plan.measure_ns].map(Duration::from_nanos);
         let watch = |load: &mut dyn FnMut() -> Result<Answered, Failure>| -> Result<Turn, Failure> {
-            let (answered, observed) = observe(nodes, self, [warm_up, lasted], load)?;
+            let (answered, observed) = observe(group, nodes, self, [warm_up, lasted], load)?;
             let when = When { begin: SystemTime::now() - lasted, lasted };
             Ok(Turn { when, answered, observed })
         };

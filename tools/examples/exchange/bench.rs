@@ -1,18 +1,20 @@
 //! `exchange bench`: the cost of an order, beside that of a plain commit in the same group.
 
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
+use std::path::PathBuf;
 use std::time::Instant;
 
 use hdrhistogram::Histogram;
 use quorate::UdpClient;
 use quorate::client::ClientConfig;
 use quorate::typed::Message;
+use serde_json::{Value, json};
 
 use crate::Result;
 use crate::channel::check;
 use crate::cluster::{self, Cluster, check_patience};
 #[cfg(feature = "fix")]
-use crate::fix_bench::Initiator;
+use crate::fix_bench::{ACCOUNT, Initiator, start_gateway};
 use crate::market::Command;
 use crate::market::ouch::{Report, Request};
 use crate::trader::{self, Trader};
@@ -36,8 +38,22 @@ pub(crate) struct Args {
     quickfixj: Option<String>,
     /// Measure a FIX session beside a flooding one instead, with a tenth as many orders
     #[cfg(feature = "fix")]
-    #[arg(long, conflicts_with = "quickfixj")]
+    #[arg(long, conflicts_with_all = ["quickfixj", "files", "json"])]
     flood: bool,
+    /// Measure a running cluster that has had no orders; DIR has client.toml, operator.credential, and
+    /// the credentials of direct, trader and alice in accounts/
+    #[arg(long = "cluster", value_name = "DIR", requires = "ouch", conflicts_with = "set")]
+    files: Option<PathBuf>,
+    /// Address of that cluster's OUCH gateway
+    #[arg(long, value_name = "ADDRESS", requires = "files")]
+    ouch: Option<SocketAddr>,
+    /// Address of its FIX gateway, which is VENUE for the counterparty ALICE
+    #[cfg(feature = "fix")]
+    #[arg(long, value_name = "ADDRESS", requires = "files")]
+    fix: Option<SocketAddr>,
+    /// Also print the result as one JSON object on the last line
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     cluster: cluster::Options,
 }
@@ -156,12 +172,16 @@ impl Measured {
         );
     }
 
-    pub(crate) fn print(mut self, name: &str) {
+    /// Prints a row, and returns its figures.
+    pub(crate) fn print(mut self, name: &str) -> Value {
         let micros = |quantile| self.latency_ns.value_at_quantile(quantile) as f64 / 1000.0;
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(micros);
         self.rates.sort_by(f64::total_cmp);
         let rate = self.rates[self.rates.len() / 2];
         println!("{name:36} {p50:9.1} {p99:9.1} {p999:9.1} {rate:11.0}");
+        // As in `quorate-bench`, a percentile needs ten samples beyond it.
+        let p99 = (self.latency_ns.len() >= 1000).then_some(p99);
+        json!({"p50_us": p50, "p99_us": p99, "per_second": rate})
     }
 }
 
@@ -172,17 +192,30 @@ pub(crate) fn print_host() -> Result {
     Ok(())
 }
 
-type NamedPath = (&'static str, Box<dyn Path>, Measured);
+/// How the benchmark reaches a cluster.
+struct Target {
+    files: PathBuf,
+    ouch: SocketAddr,
+    #[cfg(feature = "fix")]
+    fix: Option<SocketAddr>,
+}
+
+/// The names are a key for JSON and a title.
+type NamedPath = ([&'static str; 2], Box<dyn Path>, Measured);
 
 #[cfg(feature = "fix")]
-fn fix_paths(args: &Args, cluster: &mut Cluster, leader: usize) -> Result<Vec<NamedPath>> {
-    let ours = Box::new(Initiator::to_gateway(cluster, leader)?);
-    let mut paths: Vec<NamedPath> = vec![("FIX order to ExecutionReport", ours, Measured::new()?)];
+fn fix_paths(args: &Args, target: &Target) -> Result<Vec<NamedPath>> {
+    let mut paths = Vec::<NamedPath>::new();
+    if let Some(address) = target.fix {
+        let credential = cluster::credential(&target.files, ACCOUNT)?;
+        let ours = Box::new(Initiator::log_on(address, ACCOUNT, credential.soup_password(), None)?);
+        paths.push((["fix", "FIX order to ExecutionReport"], ours, Measured::new()?));
+    }
     if let Some(class_path) = &args.quickfixj {
         let mut theirs = Box::new(Initiator::to_quickfixj(class_path)?);
         // The JVM needs a longer warm-up than one round.
         Measured::new()?.round(&mut *theirs, args.orders / 2)?;
-        paths.push(("QuickFIX/J, unreplicated", theirs, Measured::new()?));
+        paths.push((["quickfixj", "QuickFIX/J, unreplicated"], theirs, Measured::new()?));
     }
     Ok(paths)
 }
@@ -192,21 +225,45 @@ pub(crate) fn run(args: &Args) -> Result {
     if args.flood {
         return crate::flood_bench::run(&args.cluster, args.orders / 10);
     }
+    if let Some((files, ouch)) = args.files.clone().zip(args.ouch) {
+        cluster::list_symbols(&files, &[SYMBOL])?;
+        let target = Target {
+            files,
+            ouch,
+            #[cfg(feature = "fix")]
+            fix: args.fix,
+        };
+        return measure(args, &target);
+    }
     // One node sends the feed, so that its cost is included. Nothing reads it.
     let feed = UdpSocket::bind("127.0.0.1:0")?;
     let accounts = ["direct", "trader", "alice"];
     let mut cluster = Cluster::start(&args.cluster, &[SYMBOL], &accounts, &[feed.local_addr()?])?;
     let leader = cluster.leader()?;
-    let gateway = cluster.start_gateway(leader)?;
-    let mut trader = Trader::new(&cluster.credential("trader")?, vec![gateway], None);
-    let config = cluster.client_config("direct")?;
+    let target = Target {
+        files: cluster.path(""),
+        ouch: cluster.start_gateway(leader)?,
+        #[cfg(feature = "fix")]
+        fix: Some(start_gateway(&mut cluster, leader, &[(ACCOUNT, "")])?),
+    };
+    print_host()?;
+    measure(args, &target)
+}
+
+fn measure(args: &Args, target: &Target) -> Result {
+    let mut trader =
+        Trader::new(&cluster::credential(&target.files, "trader")?, vec![target.ouch], None);
+    let config = cluster::client_config(&target.files, "direct")?;
 
     let mut results = [Measured::new()?, Measured::new()?, Measured::new()?];
     #[cfg(feature = "fix")]
-    let mut fix = fix_paths(args, &mut cluster, leader)?;
+    let mut fix = fix_paths(args, target)?;
     #[cfg(not(feature = "fix"))]
     let mut fix = Vec::<NamedPath>::new();
     for round in 0..=ROUNDS {
+        // One write, so that a reader never sees half of the line.
+        let progress = format!("round {} of {}\n", round + 1, ROUNDS + 1);
+        eprint!("{progress}");
         let [plain, matched, ouch] = &mut results;
         let orders = args.orders / ROUNDS;
         let commands: [fn(Request) -> Command; 2] = [Command::Ignore, Command::Ouch];
@@ -232,16 +289,22 @@ pub(crate) fn run(args: &Args) -> Result {
         return Err(format!("an order was rejected: {report:?}").into());
     }
 
-    print_host()?;
     println!(
         "Latency with 1 in flight; median rate of {ROUNDS} rounds with {IN_FLIGHT} in flight\n"
     );
     Measured::print_head();
-    let names =
-        ["plain commit", "order to reply, without gateway", "OUCH order to acknowledgement"];
+    let names = [
+        ["plain", "plain commit"],
+        ["direct", "order to reply, without gateway"],
+        ["ouch", "OUCH order to acknowledgement"],
+    ];
     let fix = fix.into_iter().map(|(name, _, measured)| (name, measured));
-    for (name, measured) in names.into_iter().zip(results).chain(fix) {
-        measured.print(name);
+    let mut paths = json!({});
+    for ([key, title], measured) in names.into_iter().zip(results).chain(fix) {
+        paths[key] = measured.print(title);
+    }
+    if args.json {
+        println!("{}", json!({"optimised": !cfg!(debug_assertions), "paths": paths}));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command as Process, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
@@ -94,11 +94,7 @@ impl Cluster {
         let key = cluster.run(&format!("key clients {config}"))?;
         let path = cluster.path("client.key");
         File::options().write(true).create_new(true).mode(0o600).open(path)?.write_all(&key)?;
-        let operator = cluster.operator()?;
-        for &symbol in symbols {
-            operator.execute(&Command::List(symbol.to_owned())).wait()?;
-        }
-        operator.close().wait()?;
+        list_symbols(cluster.directory.path(), symbols)?;
         Ok(cluster)
     }
 
@@ -165,15 +161,11 @@ impl Cluster {
     }
 
     pub(crate) fn client_config(&self, identity: &str) -> Result<ClientConfig> {
-        let directory = if identity == OPERATOR { "." } else { "accounts" };
-        let mut config = ClientConfig::load(self.path("client.toml"))?;
-        config.credential_file = Some(self.path(&format!("{directory}/{identity}.credential")));
-        config.timeout = PATIENCE;
-        Ok(config)
+        client_config(self.directory.path(), identity)
     }
 
     pub(crate) fn credential(&self, trader: &str) -> Result<Credential> {
-        Ok(self.client_config(trader)?.credential()?.ok_or("no credential")?)
+        credential(self.directory.path(), trader)
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -210,6 +202,29 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         (0..NODES).for_each(|node| self.kill(node));
     }
+}
+
+/// `files` has `client.toml`, the operator's credential, and those of the traders in `accounts`.
+pub(crate) fn client_config(files: &Path, identity: &str) -> Result<ClientConfig> {
+    let directory = if identity == OPERATOR { "." } else { "accounts" };
+    let mut config = ClientConfig::load(files.join("client.toml"))?;
+    config.credential_file = Some(files.join(format!("{directory}/{identity}.credential")));
+    config.timeout = PATIENCE;
+    Ok(config)
+}
+
+pub(crate) fn credential(files: &Path, trader: &str) -> Result<Credential> {
+    Ok(client_config(files, trader)?.credential()?.ok_or("no credential")?)
+}
+
+pub(crate) fn list_symbols(files: &Path, symbols: &[&str]) -> Result {
+    let operator: Client<Exchange> =
+        Client::connect_with(client_config(files, OPERATOR)?).wait()?;
+    for &symbol in symbols {
+        operator.execute(&Command::List(symbol.to_owned())).wait()?;
+    }
+    operator.close().wait()?;
+    Ok(())
 }
 
 fn output(process: &mut Process) -> Result<Vec<u8>> {

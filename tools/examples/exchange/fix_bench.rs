@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, PATIENCE};
 use crate::market::ouch::Request;
 
 /// The QuickFIX/J acceptor expects this name in upper case.
-const ACCOUNT: &str = "alice";
+pub(crate) const ACCOUNT: &str = "alice";
 
 /// Logs on without heartbeats, because it is idle while the other paths are measured.
 pub(crate) struct Initiator {
@@ -54,12 +54,6 @@ pub(crate) fn start_gateway(
 }
 
 impl Initiator {
-    /// Connects to a new gateway beside `node`.
-    pub(crate) fn to_gateway(cluster: &mut Cluster, node: usize) -> Result<Self> {
-        let address = start_gateway(cluster, node, &[(ACCOUNT, "")])?;
-        Self::log_on(address, ACCOUNT, cluster.credential(ACCOUNT)?.soup_password(), None)
-    }
-
     /// Connects to a new process of `tools/examples/quickfixj/Venue.java`.
     pub(crate) fn to_quickfixj(class_path: &str) -> Result<Self> {
         let (store, mut java) = (TempDir::with_prefix("exchange-")?, Command::new("java"));

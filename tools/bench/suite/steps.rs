@@ -1,0 +1,118 @@
+//! The runs of the suite, and the command line of each.
+
+use std::path::Path;
+use std::time::Duration;
+
+use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
+use serde::{Deserialize, Serialize};
+
+use crate::exchange::EXCHANGE;
+
+/// A value of `--parts`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub(super) enum Part {
+    /// Latency and rate of commits in memory
+    Memory,
+    /// The same with the default durability
+    Disk,
+    /// Latency and rate of OUCH and FIX orders
+    Exchange,
+    /// Latency at a fixed rate, split into stages
+    Stages,
+    /// The outage when the leader is killed or stalls
+    Failover,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Step {
+    MemoryLatency,
+    MemoryRate,
+    Stages,
+    Exchange,
+    DiskLatency,
+    Failover,
+    /// It comes last, because a disk can be slow for a while afterwards.
+    DiskRate,
+}
+
+impl Step {
+    pub(super) const ALL: [Self; 7] = [
+        Self::MemoryLatency,
+        Self::MemoryRate,
+        Self::Stages,
+        Self::Exchange,
+        Self::DiskLatency,
+        Self::Failover,
+        Self::DiskRate,
+    ];
+
+    /// Its key in `suite.json`, and the name of its directory.
+    pub(super) fn name(self) -> String {
+        serde_json::json!(self).as_str().unwrap_or_default().to_owned()
+    }
+
+    pub(super) const fn title(self) -> &'static str {
+        match self {
+            Self::MemoryLatency => "One command at a time, in memory",
+            Self::MemoryRate => "The full rate, in memory",
+            Self::Stages => "Stages of a command, at 10,000 a second",
+            Self::Exchange => "OUCH and FIX orders",
+            Self::DiskLatency => "One command at a time, on the leader's disk",
+            Self::Failover => "Failover",
+            Self::DiskRate => "The full rate, on the leader's disk",
+        }
+    }
+
+    pub(super) const fn part(self) -> Part {
+        match self {
+            Self::MemoryLatency | Self::MemoryRate => Part::Memory,
+            Self::DiskLatency | Self::DiskRate => Part::Disk,
+            Self::Stages => Part::Stages,
+            Self::Exchange => Part::Exchange,
+            Self::Failover => Part::Failover,
+        }
+    }
+
+    pub(super) const fn needs_disk(self) -> bool {
+        matches!(self.part(), Part::Disk | Part::Failover)
+    }
+
+    pub(super) fn data_dir(self, disk: &Path) -> &Path {
+        if self.needs_disk() { disk } else { Path::new(MEMORY_DIRECTORY) }
+    }
+
+    /// The subcommand and its load. `length` is that of a round at the full rate.
+    pub(super) fn line(self, rounds: u64, length: Duration) -> String {
+        let long = length.as_secs_f64();
+        let short = (long * 2.0 / 5.0).max(0.05);
+        let capacity = format!("capacity --no-floor --credential --payloads 288 --rounds {rounds}");
+        let load = match self {
+            Self::MemoryLatency | Self::DiskLatency => {
+                format!("{capacity} --sessions 1 --in-flight 1 --seconds {short}")
+            }
+            Self::MemoryRate | Self::DiskRate => {
+                // Segments are reused only after two snapshots, hence the long warm-up.
+                let warm_up = (length.as_millis() * 8 / 5).min(60_000);
+                format!(
+                    "{capacity} --in-flight 1024 --retain 256 --warm-up-ms {warm_up} --seconds {long}"
+                )
+            }
+            Self::Stages => {
+                format!(
+                    "rtt --payload 288 --rate 10000 --rounds {rounds} --seconds {}",
+                    (long / 5.0).max(0.05)
+                )
+            }
+            Self::Exchange => {
+                let orders = (length.as_millis() * u128::from(rounds)).clamp(100, 100_000);
+                format!("{EXCHANGE} --orders {orders}")
+            }
+            Self::Failover => {
+                format!("failover --kinds kill,pause --transport unicast --rounds {rounds}")
+            }
+        };
+        let leader = if self.needs_disk() { "disk" } else { "memory" };
+        format!("{load} --durability {leader}/memory")
+    }
+}
