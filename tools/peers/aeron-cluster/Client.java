@@ -22,7 +22,7 @@ import org.agrona.concurrent.YieldingIdleStrategy;
  *
  * <p>Arguments: directory, ingress endpoints. Each order is answered with one line of JSON:
  * {@code latency MS}, {@code throughput MS IN_FLIGHT BYTES}, {@code rate WARM_UP_MS MS PER_SECOND GATHER_US}, and
- * {@code failover PID...} with the members' process ids.
+ * {@code failover}, which first prints a line with the member that the parent must kill.
  */
 final class Client {
     private static final int COMMAND_BYTES = 32;
@@ -103,7 +103,7 @@ final class Client {
                 case "throughput" -> throughput(TimeUnit.MILLISECONDS.toNanos(numbers[0]), numbers[1], numbers[2]);
                 case "rate" -> rate(
                     new Schedule(numbers[0], numbers[1], numbers[2]), TimeUnit.MICROSECONDS.toNanos(numbers[3]));
-                case "failover" -> failover(numbers);
+                case "failover" -> failover();
                 default -> throw new IllegalArgumentException("unknown order: " + order);
             });
         }
@@ -192,8 +192,8 @@ final class Client {
         poll();
     }
 
-    /** Kills the leader under a steady load. The outage is the longest time without a reply afterwards. */
-    private String failover(long[] processes) {
+    /** Has the leader killed under a steady load. The outage is the longest time without a reply afterwards. */
+    private String failover() {
         mayLose = true;
         long begin = System.nanoTime();
         long term;
@@ -201,7 +201,7 @@ final class Client {
             term = cluster.leadershipTermId();
             sendSteadily(STEADY_REPLIES, term - 1, begin);
         } while (term != cluster.leadershipTermId());
-        ProcessHandle.of(processes[cluster.leaderMemberId()]).orElseThrow().destroyForcibly();
+        System.out.println(new StringBuilder("{\"kill\":").append(cluster.leaderMemberId()).append("}"));
         long outageNs = sendSteadily(RECOVERED_REPLIES, term, System.nanoTime());
         return String.format(Locale.ROOT, "{\"outage_ms\":%.1f}", outageNs / 1e6);
     }

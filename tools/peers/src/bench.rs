@@ -25,6 +25,10 @@ impl Bench {
         Err(format!("{} not found; run `cargo build --release` or pass --bench", path.display()))
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
     /// Runs the words of `line`, and returns the report. Adds to `doubts` why the run is invalid.
     pub(crate) fn run(
         &self,
@@ -34,6 +38,7 @@ impl Bench {
     ) -> Result<Value, String> {
         let mut command = command_in(settings.lossy.as_ref().map(LossyHost::name), &self.0);
         command.args(line.split(' ')).arg("--json").arg("--dir").arg(&settings.dir);
+        command.args(&settings.fleet.words);
         let followers = Path::new(MEMORY_DIR).join(unique_name());
         if settings.leader_disk {
             command.arg("--program").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("leader-disk"));

@@ -1,166 +1,40 @@
 //! Three Aeron Cluster members and a client, each in its own JVM.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, UdpSocket};
-use std::path::{Path, PathBuf};
-use std::process::{self, Child, Command, Stdio};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::Path;
+use std::process::{self, Command};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::fleet::{Agent, Fleet};
 use crate::hosts::{OwnedHosts, address};
+use crate::jvm::{self, Client, Java, Member};
 use crate::loss::LossyHost;
 use crate::settings::{MEMORY_DIR, Settings, Syncing};
-use crate::tuning::Tuning;
+use crate::tuning::{TUNINGS, Tuning};
 
-const MEMBERS: usize = 3;
+pub(crate) const MEMBERS: usize = 3;
 /// A member's endpoints: ingress, consensus, log, catch-up and archive.
 const ENDPOINTS: usize = 5;
 /// Longer than the sleep of a resting member.
 const WAKE: Duration = Duration::from_millis(150);
-/// Lines of a JVM's error output that are shown after a failure.
-const ERROR_LINES: usize = 12;
-const JVM_OPTIONS: &[&str] = &[
-    "--add-opens=java.base/jdk.internal.misc=ALL-UNNAMED",
-    "--add-opens=java.base/java.util.zip=ALL-UNNAMED",
-    "-XX:+UseParallelGC",
-    "-XX:-UsePerfData",
-    "-XX:+UnlockExperimentalVMOptions",
-    "-XX:+TrustFinalNonStaticFields",
-    "-XX:+UnlockDiagnosticVMOptions",
-    "-XX:GuaranteedSafepointInterval=300000",
-    "-Xms256m",
-    "-Xmx256m",
-    "-Dagrona.disable.bounds.checks=true",
-    "-Daeron.term.buffer.length=4m",
-    "-Daeron.ipc.term.buffer.length=1m",
-    "-Daeron.term.buffer.sparse.file=false",
-    "-Daeron.pre.touch.mapped.memory=true",
-    "-Dpeer.log.term=16m",
-];
 /// Level 1 is `fdatasync`, as in Quorate.
 const SYNC: [&str; 2] =
     ["aeron.archive.file.sync.level=1", "aeron.archive.catalog.file.sync.level=1"];
 /// The first port of a member that has a namespace to itself.
 const FIRST_PORT: usize = 9_000;
-
-/// The compiled Java programs.
-pub(crate) struct Java {
-    class_path: String,
-}
-
-impl Java {
-    /// Fetches Aeron if necessary, and compiles the programs.
-    pub(crate) fn build() -> Result<Self, String> {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("aeron-cluster/build");
-        let output = Command::new(&script).stderr(Stdio::inherit()).output();
-        let output = output.map_err(|error| format!("{}: {error}", script.display()))?;
-        if !output.status.success() {
-            return Err(format!("{} failed; it needs JDK 17 and Maven", script.display()));
-        }
-        let class_path = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-        Ok(Self { class_path })
-    }
-
-    /// The name of Aeron's archive, which includes its version.
-    pub(crate) fn artifact(&self) -> &str {
-        self.class_path.rsplit('/').next().unwrap_or_default().trim_end_matches(".jar")
-    }
-
-    /// Starts a JVM in a network namespace, or in this one. Only its archive goes into `data`.
-    fn start(
-        &self,
-        namespace: Option<String>,
-        data: &Path,
-        properties: &[String],
-        class: &str,
-        arguments: &[&str],
-    ) -> Result<Jvm, String> {
-        let name = unique_name();
-        let (dir, archive) = (Path::new(MEMORY_DIR).join(&name), data.join(name + "-archive"));
-        let create = || {
-            fs::create_dir(&dir)?;
-            Ok((File::create(dir.join("errors"))?, File::open(dir.join("errors"))?))
-        };
-        let (writer, errors) =
-            create().map_err(|error: io::Error| format!("{}: {error}", dir.display()))?;
-        let mut command = command_in(namespace, "java");
-        command.args(JVM_OPTIONS).args(properties.iter().map(|property| format!("-D{property}")));
-        command.arg(format!("-Dpeer.archive={}", archive.display()));
-        command.args(["-cp", &self.class_path, class]);
-        command.arg(&dir).args(arguments);
-        match command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(writer).spawn() {
-            Ok(process) => Ok(Jvm { process, dir, archive, errors }),
-            Err(error) => {
-                let _ = fs::remove_dir_all(dir);
-                Err(format!("cannot start java: {error}"))
-            }
-        }
-    }
-}
-
-/// A JVM and its directory. It also exits and cleans up by itself when its input is closed.
-struct Jvm {
-    process: Child,
-    dir: PathBuf,
-    archive: PathBuf,
-    /// Its error output, which stays readable after the directory is removed.
-    errors: File,
-}
-
-impl Jvm {
-    /// A JVM that has exited is noticed by the missing reply.
-    fn order(&mut self, order: &str) {
-        let _ = writeln!(self.process.stdin.as_mut().expect("started with a pipe"), "{order}");
-    }
-
-    /// Deletes the recorded log, which nothing replays. In memory it would grow by gigabytes, and never reuse a page.
-    /// The newest file stays: it is open, and the member would free it during a later measurement.
-    fn purge(&self) -> io::Result<()> {
-        let files = fs::read_dir(&self.archive)?.flatten().map(|entry| entry.path());
-        let files = files.filter(|file| file.extension().is_some_and(|end| end == "rec"));
-        let mut files: Vec<_> = files.collect();
-        // A name is the recording's number and the file's position in it.
-        files.sort_by_key(|file| (file.as_os_str().len(), file.clone()));
-        files.pop();
-        files.into_iter().try_for_each(fs::remove_file)
-    }
-
-    /// The IDs of the archive's own threads.
-    fn archive_threads(&self) -> Vec<String> {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.process.id()));
-        let is_archive = |thread: &fs::DirEntry| {
-            let name = fs::read_to_string(thread.path().join("comm"));
-            name.is_ok_and(|name| name.starts_with("archive-"))
-        };
-        let threads = threads.into_iter().flatten().flatten().filter(is_archive);
-        threads.map(|thread| thread.file_name().to_string_lossy().into_owned()).collect()
-    }
-
-    fn errors(&self) -> String {
-        let text = io::read_to_string(&self.errors).unwrap_or_default();
-        text.lines().take(ERROR_LINES).map(|line| format!("\n  {line}")).collect()
-    }
-}
-
-impl Drop for Jvm {
-    fn drop(&mut self) {
-        // These fail only if the process has exited and cleaned up already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-        let _ = fs::remove_dir_all(&self.dir);
-        let _ = fs::remove_dir_all(&self.archive);
-    }
-}
+/// Quorate takes this many ports from `--base-port` on.
+const QUORATE_PORTS: usize = 6;
 
 /// A running cluster. Its members sleep except during [`Cluster::measure`].
 pub(crate) struct Cluster {
-    client: Jvm,
-    members: Vec<Jvm>,
+    client: Client,
+    members: Vec<Member>,
     syncs: bool,
     /// Held for its `Drop`, which runs after the JVMs are killed.
     _hosts: Option<OwnedHosts>,
@@ -197,50 +71,70 @@ impl Cluster {
             hosts.enforce_mtu(settings.gro)?;
             let endpoint = |index| format!("{}:{}", address(index / ENDPOINTS), FIRST_PORT + index);
             (0..MEMBERS * ENDPOINTS).map(endpoint).collect()
+        } else if !java.remotes.is_empty() {
+            remote_endpoints(&settings.fleet)
         } else {
             free_endpoints().map_err(|error| format!("no free UDP port: {error}"))?
         };
-        let start = |host, class, arguments: &[&str]| {
-            let syncs = match settings.syncing {
-                Syncing::Nobody => false,
-                Syncing::Leader => host == 0,
-                Syncing::All => true,
-            };
-            let sync = SYNC.into_iter().filter(|_| syncs).map(String::from);
-            let mut options: Vec<_> = sync.chain(options.iter().cloned()).collect();
-            let own = if hosts.is_some() { address(host) } else { Ipv4Addr::LOCALHOST.to_string() };
-            options.push(format!("peer.address={own}"));
-            let namespace = hosts.as_ref().map(|hosts| hosts.name(host));
-            let namespace = namespace.or_else(|| settings.lossy.as_ref().map(LossyHost::name));
-            let is_off_disk = settings.leader_disk && !syncs;
-            let data = if is_off_disk { Path::new(MEMORY_DIR) } else { &settings.dir };
-            java.start(namespace, data, &options, class, arguments)
+        let namespace = |host| {
+            let own = hosts.as_ref().map(|hosts| hosts.name(host));
+            own.or_else(|| settings.lossy.as_ref().map(LossyHost::name))
+        };
+        let properties = |host| -> Result<Vec<String>, String> {
+            let own =
+                if hosts.is_some() { address(host) } else { address_of(&settings.fleet, host)? };
+            Ok(options.iter().cloned().chain([format!("peer.address={own}")]).collect())
         };
         let each = || endpoints.chunks(ENDPOINTS).enumerate();
         let list: Vec<_> = each().map(|(id, own)| format!("{id},{}", own.join(","))).collect();
         let ingress: Vec<_> = each().map(|(id, own)| format!("{id}={}", own[0])).collect();
         let member = |(id, own): (usize, &[String])| {
-            start(id, "Member", &[&id.to_string(), &list.join("|"), &own[ENDPOINTS - 1]])
+            let syncs = match settings.syncing {
+                Syncing::Nobody => false,
+                Syncing::Leader => id == 0,
+                Syncing::All => true,
+            };
+            let sync = SYNC.into_iter().filter(|_| syncs).map(String::from);
+            let properties: Vec<_> = sync.chain(properties(id)?).collect();
+            let (agent, class_path) = match java.remotes.get(id) {
+                Some((agent, class_path)) => (agent.clone(), class_path),
+                None => (
+                    Agent::here(namespace(id).as_deref(), settings.bench.path())?,
+                    &java.class_path,
+                ),
+            };
+            let is_off_disk = settings.leader_disk && !syncs;
+            let data = if is_off_disk { Path::new(MEMORY_DIR) } else { &settings.dir };
+            let options = jvm::options(class_path, &properties);
+            Member::start(
+                agent,
+                data,
+                &options,
+                &[&id.to_string(), &list.join("|"), &own[ENDPOINTS - 1]],
+            )
         };
         let members = each().map(member).collect::<Result<_, _>>()?;
-        let client = start(MEMBERS, "Client", &[&ingress.join(",")])?;
+        let options = jvm::options(&java.class_path, &properties(MEMBERS)?);
+        let client = Client::start(namespace(MEMBERS), &options, &ingress.join(","))?;
         let syncs = settings.syncing != Syncing::Nobody;
         let mut cluster = Self { client, members, syncs, _hosts: hosts };
         if tuning.merges {
             // Members can merge only after the session is open.
             cluster.ask("latency 200")?;
-            cluster.members.iter_mut().for_each(|member| member.order("merge"));
+            cluster.members.iter().for_each(|member| member.order("merge"));
         }
         Ok(cluster)
     }
 
-    /// Assigns the allowed CPUs round robin, starting with the client, as `quorate-bench` does. An archive's own
-    /// thread stays free, like Quorate's sync thread.
-    pub(crate) fn pin(&self, cpus: &[String]) -> Result<(), String> {
-        for (jvm, cpu) in [&self.client].into_iter().chain(&self.members).zip(cpus.iter().cycle()) {
-            taskset(&["-a", "-p", "-c", cpu, &jvm.process.id().to_string()])?;
-            for thread in jvm.archive_threads() {
-                taskset(&["-p", "-c", &cpus.join(","), &thread])?;
+    /// Assigns CPUs as `quorate-bench` does: round robin on this machine, starting with the client, and
+    /// `--node-cpu` on others.
+    pub(crate) fn pin(&self, Settings { cpus, fleet, .. }: &Settings) -> Result<(), String> {
+        self.client.pin(&cpus[0])?;
+        for (member, shared) in self.members.iter().zip(cpus.iter().cycle().skip(1)) {
+            if fleet.hosts.is_empty() {
+                member.pin(shared)?;
+            } else if let Some(cpu) = fleet.node_cpu {
+                member.pin(&cpu.to_string())?;
             }
         }
         Ok(())
@@ -248,48 +142,64 @@ impl Cluster {
 
     /// Wakes the members, has the client carry out `orders`, and returns the last result.
     pub(crate) fn measure(&mut self, orders: &[String]) -> Result<Value, String> {
-        self.members.iter_mut().for_each(|member| member.order("run"));
+        self.members.iter().for_each(|member| member.order("run"));
         thread::sleep(WAKE);
         let result = orders.iter().try_fold(Value::Null, |_, order| self.ask(order));
-        self.members.iter_mut().for_each(|member| member.order("rest"));
+        self.members.iter().for_each(|member| member.order("rest"));
         let result = result?;
-        for member in &mut self.members {
-            if let Ok(Some(status)) = member.process.try_wait() {
-                return Err(format!("an Aeron member exited ({status}){}", member.errors()));
-            }
-        }
+        self.members.iter().try_for_each(Member::check)?;
         // On a disk, the deletion would slow the next measurement's syncs.
-        let may_purge = |member: &&Jvm| !self.syncs || member.archive.starts_with(MEMORY_DIR);
-        let purged = self.members.iter().filter(may_purge).try_for_each(Jvm::purge);
+        let may_purge = |member: &&Member| !self.syncs || member.data.starts_with(MEMORY_DIR);
+        let purged = self.members.iter().filter(may_purge).try_for_each(Member::purge);
         purged.map_err(|error| format!("cannot delete Aeron's log: {error}"))?;
         Ok(result)
     }
 
     /// Kills the leader under load, and returns the client's result.
     pub(crate) fn fail_over(mut self) -> Result<Value, String> {
-        let ids: Vec<_> = self.members.iter().map(|jvm| jvm.process.id().to_string()).collect();
-        self.ask(&format!("failover {}", ids.join(" ")))
+        let leader = self.ask("failover")?["kill"].as_u64();
+        leader
+            .and_then(|id| self.members.get(id as usize))
+            .ok_or("Aeron's client named no leader")?
+            .kill()?;
+        self.reply("failover")
     }
 
-    /// The client gives up and exits if the cluster is silent for a minute.
     fn ask(&mut self, order: &str) -> Result<Value, String> {
         self.client.order(order);
-        let output = self.client.process.stdout.as_mut().expect("started with a pipe");
-        let mut lines = BufReader::new(output).lines().map_while(Result::ok);
-        lines.find_map(|line| serde_json::from_str(&line).ok()).ok_or_else(|| {
-            let errors: String = self.members.iter().map(Jvm::errors).collect();
-            format!("Aeron's client failed at `{order}`{}{errors}", self.client.errors())
+        self.reply(order)
+    }
+
+    fn reply(&mut self, order: &str) -> Result<Value, String> {
+        self.client.reply().ok_or_else(|| {
+            let errors: String = self.members.iter().map(Member::errors).collect();
+            format!("Aeron's client failed at `{order}`{errors}")
         })
     }
 }
 
-fn taskset(arguments: &[&str]) -> Result<(), String> {
-    let output = Command::new("taskset").args(arguments).output();
-    let output = output.map_err(|error| format!("taskset: {error}"))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
+/// The address of a member, or of the client after the last member, as a channel writes it.
+fn address_of(fleet: &Fleet, host: usize) -> Result<String, String> {
+    let address: IpAddr = match (fleet.hosts.get(host), fleet.hosts.first()) {
+        (Some(own), _) => own.address,
+        (None, Some(first)) => {
+            first.client_address().map_err(|error| format!("no route to {first}: {error}"))?
+        }
+        (None, None) => Ipv4Addr::LOCALHOST.into(),
+    };
+    Ok(if address.is_ipv6() { format!("[{address}]") } else { address.to_string() })
+}
+
+/// The clusters of all configurations can exist at once, so each gets other ports.
+fn remote_endpoints(fleet: &Fleet) -> Vec<String> {
+    static CLUSTERS: AtomicUsize = AtomicUsize::new(0);
+    let slot = CLUSTERS.fetch_add(1, Ordering::Relaxed) % TUNINGS.len();
+    let endpoint = |index: usize| {
+        let offset = QUORATE_PORTS + slot * ENDPOINTS + index % ENDPOINTS;
+        SocketAddr::new(fleet.hosts[index / ENDPOINTS].address, fleet.base_port + offset as u16)
+            .to_string()
+    };
+    (0..MEMBERS * ENDPOINTS).map(endpoint).collect()
 }
 
 /// A command that runs in a network namespace, or in this one.

@@ -5,11 +5,19 @@
 mod bench;
 mod chart;
 mod cluster;
+mod fleet;
 #[path = "../../bench/hosts.rs"]
 #[allow(dead_code)] // no path is cut here
 mod hosts;
+mod jvm;
+#[path = "../../bench/agent/link.rs"]
+mod link;
 mod load;
 mod loss;
+#[path = "../../bench/agent/protocol.rs"]
+mod protocol;
+#[path = "../../bench/agent/remote.rs"]
+mod remote;
 mod results;
 mod settings;
 #[path = "../../../src/tools/bench/svg.rs"]
@@ -23,7 +31,8 @@ use std::{env, fs};
 
 use serde_json::{Value, json};
 
-use cluster::{Cluster, Java};
+use cluster::Cluster;
+use jvm::Java;
 use load::Load;
 use loss::LossyHost;
 use results::Results;
@@ -65,7 +74,7 @@ fn draw(path: &str) -> Result<(), String> {
 
 /// Prints the comparison. Returns whether it is valid.
 fn run(settings: &Settings) -> Result<bool, String> {
-    let java = Java::build()?;
+    let java = Java::build(settings)?;
     let mut results = Results::new(java.artifact(), settings);
     results.save()?;
     compare_speed(settings, &java, &mut results)?;
@@ -94,6 +103,7 @@ fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Res
             Err(why) => results.doubt(format!("configuration {} failed: {why}", tuning.name)),
         }
         results.save()?;
+        java.check_hosts()?;
     }
     if candidates.is_empty() {
         return Err("no configuration of Aeron works".to_owned());
@@ -103,6 +113,7 @@ fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Res
         for &load in &settings.loads {
             compare_load(settings, load, &mut candidates, results);
             results.save()?;
+            java.check_hosts()?;
         }
     }
     Ok(())
@@ -155,6 +166,7 @@ fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> 
         let round = [&own["kinds"]["kill"]["each_ms"][0], &other["outage_ms"]].map(Value::as_f64);
         results.add("outage_ms", tuning.name, "1,000 a second", round);
         results.save()?;
+        java.check_hosts()?;
     }
     Ok(())
 }

@@ -64,6 +64,8 @@ impl Results {
             "trial_ms": settings.trial_ms,
             "gather_us": settings.gather_us,
             "namespaces": settings.namespaces,
+            "hosts": settings.fleet.hosts.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            "node_cpu": settings.fleet.node_cpu,
             "gro": settings.gro,
             "leader_disk": settings.leader_disk,
             "properties": settings.properties,

@@ -4,6 +4,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use crate::bench::Bench;
+use crate::cluster::MEMBERS;
+use crate::fleet::Fleet;
 use crate::load::Load;
 use crate::loss::LossyHost;
 use crate::tuning::{TUNINGS, Tuning};
@@ -45,6 +47,13 @@ const USAGE: &str = "usage: aeron-cluster [OPTIONS]
                           [default: target/release of this repository]
   --out DIR               write report.json, report.txt and the charts here after each measurement
   --json                  also print the result as one JSON object on the last line
+other hosts, as in `quorate-bench suite`:
+  --host NAME=ADDRESS     run a member of both systems on this host, which needs Java; pass it three times
+  --launcher COMMAND      start programs on a host with this command [default: ssh]
+  --installed DIR         directory of quorate and quorate-bench on the hosts [default: as here]
+  --base-port PORT        first of the 100 ports to use on each host [default: 19000]
+  --node-cpu CPU          pin Quorate's core thread and Aeron's one-thread members to this CPU of each host
+  --host-timeout SECONDS  end the run and clean up after a silence of this length [default: 30]
 loads:
   steady          288-byte commands per second, while Quorate takes snapshots and deletes old log
   single          latency of one 32-byte command at a time
@@ -86,6 +95,7 @@ pub(crate) struct Settings {
     pub(crate) leader_timeout_ms: u64,
     pub(crate) dir: PathBuf,
     pub(crate) bench: Bench,
+    pub(crate) fleet: Fleet,
     pub(crate) out: Option<PathBuf>,
     pub(crate) json: bool,
     pub(crate) deep: u64,
@@ -111,6 +121,7 @@ impl Settings {
         let (mut names, mut rates) = (None, RATES.to_vec());
         let mut sizes = SIZES.to_vec();
         let mut lost_per_million = None;
+        let mut fleet = Fleet::new();
         let mut switches = [false; SWITCHES.len()];
         while let Some(flag) = words.next() {
             if let Some(index) = SWITCHES.iter().position(|name| *name == flag) {
@@ -118,6 +129,9 @@ impl Settings {
                 continue;
             }
             let value = words.next().ok_or_else(usage)?;
+            if fleet.take(&flag, &value)? {
+                continue;
+            }
             let parse = |text: &str, range: RangeInclusive<f64>, scale: f64| {
                 let number = text.parse().ok().filter(|number| range.contains(number));
                 let (min, max) = range.into_inner();
@@ -158,6 +172,12 @@ impl Settings {
         if namespaces && lost_per_million.is_some() {
             return Err("--loss does not work with --namespaces or --gro".to_owned());
         }
+        if !fleet.words.is_empty() && fleet.hosts.len() != MEMBERS {
+            return Err(format!("pass --host {MEMBERS} times, once for each member"));
+        }
+        if !fleet.hosts.is_empty() && (namespaces || leader_disk || lost_per_million.is_some()) {
+            return Err("--host excludes --namespaces, --gro, --loss and --leader-disk".to_owned());
+        }
         let syncing = match (all_sync, leader_syncs) {
             (false, false) => Syncing::Nobody,
             (false, true) => Syncing::Leader,
@@ -180,6 +200,7 @@ impl Settings {
             leader_timeout_ms,
             dir: dir.unwrap_or_else(|| default_dir.into()),
             bench: Bench::find(bench)?,
+            fleet,
             out,
             json,
             deep,

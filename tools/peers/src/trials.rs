@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Java};
+use crate::cluster::Cluster;
+use crate::jvm::Java;
 use crate::load::{Figure, Load};
 use crate::results::median;
 use crate::settings::Settings;
@@ -48,7 +49,7 @@ impl Candidate {
             cluster.measure(&warm_up)?;
         }
         if tuning.merges {
-            cluster.pin(&settings.cpus)?;
+            cluster.pin(settings)?;
         }
         // The passes go through all loads, so that a disturbance spoils only one trial of each.
         let mut results = vec![Vec::new(); all.len()];
@@ -109,7 +110,9 @@ pub(crate) fn choose(
         choices.push((figure, (index, trial.variant)));
     }
     let unfragmented = candidates.iter().position(|one| one.tuning.name == UNFRAGMENTED);
-    if let Some(index) = unfragmented.filter(|_| settings.namespaces) {
+    if let Some(index) =
+        unfragmented.filter(|_| settings.namespaces || !settings.fleet.hosts.is_empty())
+    {
         for mut figure in load.figures() {
             let (_, trial) = candidates[index].best(load, figure.judge);
             figure.key = format!("{UNFRAGMENTED}_{}", figure.key);
