@@ -51,7 +51,7 @@ fn missing_files_missing_anchors_and_orphans_are_found() {
 
 #[test]
 fn every_listed_behaviour_has_its_test() {
-    let tests = super::source::sources(&["tests"]);
+    let tests = super::source::sources(&["src", "tests"]);
     let rows = include_str!("../../docs/internals/testing.md")
         .lines()
         .skip_while(|line| !line.starts_with("| System | Behaviour |"))
