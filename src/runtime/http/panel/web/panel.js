@@ -94,7 +94,8 @@ for (const method of ["on", "off"]) {
   document.getElementById(method)?.addEventListener("click", (event) => (calls = calls.then(() => call(method, event.timeStamp))));
 }
 findServer();
-setInterval(findServer, POLL_MS);
+// Panels that start together must not poll together, because a server has only 64 connections.
+setTimeout(() => setInterval(findServer, POLL_MS), Math.random() * POLL_MS);
 
 try {
   await navigator.serviceWorker.register("worker.js");
