@@ -706,3 +706,36 @@ impl ClusterLocations {
         self.logging.take_if(|logging| logging.place == number);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use zerocopy::FromZeros;
+
+    use super::*;
+    use crate::{Checkout, CheckoutState};
+
+    #[test]
+    fn restore_waits_for_the_recorded_commit_but_not_beyond_its_deadline() {
+        for (reported, at, proceeds) in
+            [("new", 1, true), ("old", 1, false), ("new", RESTORE_WAIT_NS, false)]
+        {
+            let location = LocationRecord {
+                commit: Commit::new("new").unwrap(),
+                ..LocationRecord::new_zeroed()
+            };
+            let mut kept = Kept::nothing();
+            kept.assigned.record.alone = 1;
+            let mut place = Place::new(Nanos(0), &location, &kept, 1, false);
+            place.link = Some(LinkId(1));
+            place.readiness.is_invited = true;
+            place.restore = Some((Nanos(RESTORE_WAIT_NS), Who::default()));
+            let before = place.cluster_side.clone();
+            place.allow_restore(Nanos(0));
+            let commit = Commit::new(reported).unwrap();
+            let checkout = Checkout { commit, state: CheckoutState::Present, error: String::new() };
+            place.readiness.hear(Nanos(at), EdgeReport { checkout, ..EdgeReport::default() });
+            place.allow_restore(Nanos(at));
+            assert_eq!(place.cluster_side != before, proceeds, "{reported} at {at}");
+        }
+    }
+}
