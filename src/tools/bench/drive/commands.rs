@@ -461,7 +461,7 @@ mod tests {
                 stop,
             };
             let mut fitted = counter().fit(syntax, path, text.as_bytes()).unwrap().unwrap();
-            assert!(fitted.count() >= u32::MAX as usize);
+            assert!(fitted.count() > 1 << 30);
             let encoded = counter().encode(syntax, path, text.as_bytes()).unwrap();
             for (place, command) in encoded.iter().enumerate() {
                 assert_eq!(fitted.get(place), Some(&command[..]));

@@ -71,7 +71,7 @@ impl Pattern {
         let mut pattern = Self { bytes: bytes.to_vec(), numbers: Vec::new() };
         let mut right = pattern.right_bytes(probes)?;
         while right < bytes.len() {
-            let places = right.saturating_sub(WIDTH_MAX)..bytes.len().min(right + WIDTH_MAX);
+            let places = (right..right + WIDTH_MAX).chain(right.saturating_sub(WIDTH_MAX)..right);
             let mut numbers = places.flat_map(|at| Form::ALL.map(|form| (form, at)));
             right = numbers.find_map(|number| {
                 pattern.numbers.push(number);
