@@ -368,7 +368,9 @@ fn stream_with_an_invalid_name_cannot_be_declared() {
 
 #[test]
 fn type_with_its_own_text_form_is_noticed() {
-    type Plain = (u64, String, crate::typed::Since<2, u8>);
+    type Plain = (u64, String, Option<uuid::Uuid>, crate::typed::Since<2, u8>);
+    #[cfg(feature = "fix")]
+    assert!(!Types::default().has_own_text::<crate::fix::Input>());
     assert!(!Types::default().has_own_text::<Plain>());
     assert!(Types::default().has_own_text::<(Plain, Option<core::net::Ipv4Addr>)>());
 }
