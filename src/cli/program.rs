@@ -5,8 +5,6 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use quorate_host::config::{ConfigErrors, GroupSettings, Settings};
-use quorate_io::disk::read_only::BesideDisk;
-use quorate_journal::state::service_name;
 use quorate_machine::service::{Service, ServiceKind};
 use quorate_runtime::Host;
 use quorate_runtime::erased::AnyService;
@@ -80,8 +78,7 @@ impl dyn Program + '_ {
     /// `settings` with the service that the node really runs. The files of earlier releases name
     /// only built-in services.
     pub(crate) fn name_service(&self, settings: Settings) -> Settings {
-        let owner =
-            service_name::owner(&BesideDisk::new(&settings.node.data_dir), settings.group.id);
+        let owner = crate::data::local_node::stored_service(&settings);
         let own = self.codec(&settings.group).name();
         let is_admitted = is_custom() && settings.admit_service(own).is_ok();
         // A built-in service's data under another `group.service` is a mistake that a start reports.

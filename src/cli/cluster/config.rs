@@ -12,8 +12,6 @@ use quorate_host::config::{
     settings_toml,
 };
 use quorate_host::subscription::capacity::Capacity;
-use quorate_io::disk::read_only::BesideDisk;
-use quorate_journal::state::service_name;
 use quorate_runtime::read_keys;
 use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_stream::auth::keys::Encryption;
@@ -128,7 +126,7 @@ fn check(args: &FileArgs, program: &dyn Program) -> u8 {
 /// data, only a near miss of a built-in name counts as a mistake.
 fn is_plausible_service(settings: &Settings) -> bool {
     let name = settings.service_name();
-    match service_name::owner(&BesideDisk::new(&settings.node.data_dir), settings.group.id) {
+    match crate::data::local_node::stored_service(settings) {
         Some(owner) => owner == name,
         None => SERVICES.iter().all(|built_in| spelling::distance(name, built_in) > 1),
     }

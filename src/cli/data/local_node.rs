@@ -4,6 +4,8 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use quorate_host::config::Settings;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_journal::state::service_name;
 use quorate_runtime::AdminError;
 use quorate_runtime::status::VoterStatus;
 
@@ -49,4 +51,10 @@ pub(crate) fn require_files(settings: &Settings) -> Result<(), Failure> {
     let directory = &settings.node.data_dir;
     quorate_io::disk::custom_storage::refuse(directory)
         .map_err(|why| Failure::refused(why).at(directory))
+}
+
+/// The service that has written the node's data. The files of a custom storage may be encrypted.
+pub(crate) fn stored_service(settings: &Settings) -> Option<String> {
+    require_files(settings).ok()?;
+    service_name::owner(&BesideDisk::new(&settings.node.data_dir), settings.group.id)
 }

@@ -25,6 +25,7 @@ type Opened<T> = Result<T, NodeError>;
 /// The methods of [`Transport`] and [`Storage`] that a node calls.
 pub trait AnyEnvironment {
     fn has_custom_transport(&self) -> bool;
+    fn has_custom_disk(&self) -> bool;
     fn network(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<Box<dyn AnyNetwork>>;
     fn control(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<AnyControl>;
     fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn CatchUpNet>>>;
@@ -36,6 +37,9 @@ pub trait AnyEnvironment {
 }
 
 impl<E: Environment> AnyEnvironment for E {
+    fn has_custom_disk(&self) -> bool {
+        TypeId::of::<E::Disk>() != TypeId::of::<FileDisk>()
+    }
     fn has_custom_transport(&self) -> bool {
         TypeId::of::<(E::Network, E::Control)>() != TypeId::of::<(UdpNetwork, UdpControl)>()
     }

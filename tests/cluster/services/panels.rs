@@ -330,7 +330,8 @@ fn doctor_reports_wrong_certificates_on_an_edge() {
     let mut room = Room::start();
     let until = |room: &Room, verdict: &str, text: &str| {
         eventually(text, || {
-            let report = out(&room.site.group.run(0, "doctor", &[]));
+            let listen = room.site.nodes().replace("0=", "edge.listen=");
+            let report = out(&room.site.group.run(0, "doctor", &["--set", &listen]));
             let fits = |line: &str| line.trim().starts_with(verdict) && line.contains(text);
             report.lines().any(fits).then_some(()).ok_or(report)
         });

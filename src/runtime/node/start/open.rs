@@ -168,8 +168,10 @@ impl Opened {
     ) -> Result<Self, NodeError> {
         let Opener { service, options, handles, dry_run } = opener;
         let directory = &settings.node.data_dir;
-        // Before the lock file is written, and again on the storage itself, which may be elsewhere.
-        check_service(&BesideDisk::new(directory), settings, service)?;
+        // Before the lock file is written, and again on the storage itself. Only a custom one can read its own files.
+        if !storage.has_custom_disk() {
+            check_service(&BesideDisk::new(directory), settings, service)?;
+        }
         let lock = if dry_run { FileDisk::open_unchanged } else { FileDisk::open };
         handles.monitoring.hold_lock(None); // that of the run before a restart
         let folder = lock(directory).map_err(NodeError::Disk)?;
