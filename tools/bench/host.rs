@@ -28,7 +28,7 @@ enum Way {
 impl Host {
     pub(crate) fn here() -> Self {
         let agent = Way::InProcess(Box::new(Agent::new()));
-        Self { name: "client".to_owned(), agent: Arc::new(Mutex::new(agent)) }
+        Self { name: "localhost".to_owned(), agent: Arc::new(Mutex::new(agent)) }
     }
 
     pub(crate) fn linked(name: String, link: Result<Link, String>) -> Result<Self, Failure> {
