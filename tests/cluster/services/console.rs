@@ -282,6 +282,7 @@ fn demo_shows_its_load_and_hands_over_its_location_until_interrupted() {
 
     let (row, owner) = ("#location-london", "#location-london .badge");
     browser.wait_for(owner, "edge");
+    browser.wait_for(row, "edge needs no checkout");
     browser.click(&button(row, "takeOver"));
     confirm(&browser, "The cluster owns london");
     browser.wait_for(owner, "group");
