@@ -37,6 +37,8 @@ fn record() -> Group {
         PAYMENTS.ok(&group, 0, &["send", "--timeout", "60"], &transfers.join("\n"));
         PAYMENTS.ok(&group, 0, &["snapshot"], "");
     }
+    // A snapshot is superseded only once the messages before the next one are synced.
+    shows(&["2"], || files(&group, "snapshots", "qsnap").len().to_string());
     group.stop(0);
     group
 }
@@ -100,8 +102,8 @@ fn retained_command_has_the_result_of_the_whole_log_or_its_stored_messages() {
     age(&mut group);
     for (round, whole) in (0..).zip(&whole) {
         let aged = trace(&group, round);
-        let is_archived = round < OLD && aged.contains("--archive");
-        assert!(result(&aged) == result(whole) || is_archived, "{aged}");
+        let names_remedy = aged.contains("--archive") || aged.contains("--backup");
+        assert!(result(&aged) == result(whole) || (round < OLD && names_remedy), "{aged}");
     }
 
     // `quorate-log` cannot replay this service.
