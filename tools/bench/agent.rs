@@ -17,9 +17,9 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
 use quorate::cli::failure::Failure;
+use quorate::frame::crc::crc32c;
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::ask_value;
-use ring::digest::{Context, SHA256};
 use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGTERM};
 
@@ -164,16 +164,16 @@ pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     write().map_err(|error| Failure::file(path, error))
 }
 
-/// The checksum that `sha256sum` prints.
+/// The CRC-32C of a file. It tells builds apart, and is cheap enough for every run.
 pub(crate) fn checksum(path: &Path) -> Result<String, Failure> {
     let failed = |error: io::Error| Failure::file(path, error);
     let mut file = File::open(path).map_err(failed)?;
-    let mut context = Context::new(&SHA256);
+    let mut crc = 0;
     let mut buffer = vec![0; 1 << 16];
     loop {
         match file.read(&mut buffer).map_err(failed)? {
-            0 => return Ok(hex::encode(context.finish())),
-            count => context.update(&buffer[..count]),
+            0 => return Ok(format!("{crc:08x}")),
+            count => crc = crc32c(crc, &buffer[..count]),
         }
     }
 }

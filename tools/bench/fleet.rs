@@ -209,7 +209,7 @@ impl Fleet {
             let found = found.map_err(|failure| failure.hint(&advice))?;
             if found != wanted {
                 let why = format!(
-                    "host {}: {} is another build: its SHA-256 begins with {found:.12}, not {wanted:.12}",
+                    "host {}: {} is another build: its checksum is {found}, not {wanted}",
                     host.name,
                     path.display()
                 );

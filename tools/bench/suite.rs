@@ -5,7 +5,7 @@ mod saved;
 mod steps;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,6 @@ pub(crate) const NODES: usize = 3;
 #[command(after_help = "\
 Examples:
   quorate-bench suite --out results
-  quorate-bench suite --out results --host a=10.0.0.1 --host b=10.0.0.2 --host c=10.0.0.3
   quorate-bench suite --from results")]
 pub(crate) struct SuiteArgs {
     /// Write table.md, report.html, suite.json and each run to this directory
@@ -42,7 +41,7 @@ pub(crate) struct SuiteArgs {
     #[arg(long)]
     resume: bool,
     /// Print the table of this suite.json or its directory, and measure nothing
-    #[arg(long, value_name = "PATH", conflicts_with_all = ["out", "resume", "host", "parts"])]
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["out", "resume", "host"])]
     from: Option<PathBuf>,
     #[arg(
         long,
@@ -51,7 +50,7 @@ pub(crate) struct SuiteArgs {
           Markdown file, between the comments `suite` and `/suite`"
     )]
     readme: Option<PathBuf>,
-    /// Measure only these [default: all]
+    /// Measure only these, or print only these with --from [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     parts: Vec<Part>,
     /// Number of rounds of each run
@@ -81,7 +80,11 @@ pub(crate) fn run(args: &SuiteArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     // A file without the comments is refused before anything is measured.
     args.readme.as_deref().map(|file| with_table(file, "")).transpose()?;
     let saved = match (&args.from, &args.out) {
-        (Some(path), _) => Saved::read(path)?,
+        (Some(path), _) => {
+            let mut saved = Saved::read(path)?;
+            saved.runs.retain(|step, _| args.wants(*step));
+            saved
+        }
         (None, Some(out)) => measure(args, out, stop)?,
         (None, None) => return Err(Failure::usage("pass --out or --from")),
     };
@@ -111,7 +114,7 @@ fn measure(args: &SuiteArgs, out: &Path, stop: &AtomicBool) -> Result<Saved, Fai
         return Err(Failure::usage(why).at(out));
     }
     let mut steps = Step::ALL.to_vec();
-    steps.retain(|step| args.parts.is_empty() || args.parts.contains(&step.part()));
+    steps.retain(|step| args.wants(*step));
     let programs =
         steps.iter().map(|step| args.program_of(*step)).collect::<Result<Vec<_>, _>>()?;
     let begin = Instant::now();
@@ -144,6 +147,10 @@ fn measure(args: &SuiteArgs, out: &Path, stop: &AtomicBool) -> Result<Saved, Fai
 }
 
 impl SuiteArgs {
+    fn wants(&self, step: Step) -> bool {
+        self.parts.is_empty() || self.parts.contains(&step.part())
+    }
+
     fn program_of(&self, step: Step) -> Result<PathBuf, Failure> {
         if step != Step::Exchange {
             return self.program.clone().map_or_else(program_beside, Ok);
@@ -165,12 +172,10 @@ impl SuiteArgs {
 fn inspect(args: &SuiteArgs, fleet: &Fleet, programs: &[PathBuf]) -> Result<Saved, Failure> {
     let this = this_program()?;
     let mut checksums = BTreeMap::new();
-    for program in programs.iter().chain([&this]) {
+    for program in programs.iter().chain([&this]).collect::<BTreeSet<_>>() {
         fleet.program(program)?;
         let name = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        if let std::collections::btree_map::Entry::Vacant(entry) = checksums.entry(name) {
-            entry.insert(checksum(program)?);
-        }
+        checksums.insert(name, checksum(program)?);
     }
     let installed = fleet.program(&this)?;
     let nodes = fleet.hosts().iter().map(|host| describe(host, &installed, Some(&args.dir)));

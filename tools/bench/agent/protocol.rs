@@ -24,7 +24,7 @@ const LINE_BYTES_MAX: u64 = 64 << 20;
 pub(crate) enum Request {
     /// Returns the agent's process id.
     Hello,
-    /// Returns the SHA-256 of a file. Builds that differ must still agree on this request and on `Hello`.
+    /// Returns the CRC-32C of a file. Builds that differ must still agree on this request and on `Hello`.
     Checksum(PathBuf),
     /// Makes a temporary directory in this one, and returns its path.
     MakeDir(PathBuf),

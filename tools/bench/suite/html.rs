@@ -30,7 +30,7 @@ pub(super) fn report(saved: &Saved, out: &Path) -> String {
     parts.extend(saved.runs.iter().map(|(step, measured)| run(*step, measured, out)));
     parts.push(element("h2", "Hosts"));
     parts.extend(saved.machines().map(host));
-    parts.push(element("h2", "SHA-256 of the programs"));
+    parts.push(element("h2", "CRC-32C of the programs"));
     let checksums = saved.checksums.iter().map(|(name, checksum)| format!("{checksum}  {name}"));
     parts.push(element("pre", &checksums.collect::<Vec<_>>().join("\n")));
     page::document("quorate-bench suite", &parts.join("\n"))

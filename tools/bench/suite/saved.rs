@@ -22,7 +22,7 @@ const KEPT: [&str; 8] =
 pub(super) struct Saved {
     pub(super) version: u32,
     pub(super) conditions: Conditions,
-    /// The SHA-256 of each program, by its name.
+    /// The CRC-32C of each program, by its name.
     pub(super) checksums: BTreeMap<String, String>,
     /// The host of each node, or the one host of everything.
     pub(super) nodes: Vec<Machine>,
