@@ -161,6 +161,7 @@ const QUICK: &[(&str, &str)] = &[
     ("service", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("soak", "--minutes 0.04 --interval 1 --kinds calm"),
     ("stream", "--rounds 1 --seconds 0.05 --warm-up-ms 10"),
+    ("suite", "--parts memory --rounds 1 --seconds 0.05"),
     ("sustain", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1 --long-seconds 1"),
     ("sweep", "--rounds 1 --warm-up-ms 20 --rates 1000"),
     ("tag", "--batches 200"),
