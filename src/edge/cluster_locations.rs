@@ -363,7 +363,7 @@ impl ClusterLocations {
         }
         let before = (place.link.replace(link), core::mem::replace(&mut place.life, life));
         (place.last_received, place.beat_at, place.heartbeat_sent_at) = (now, now, 0);
-        place.readiness = Readiness::default();
+        place.readiness.disconnected();
         self.links.insert(link, number);
         if let (Some(old), old_life) = before {
             self.links.remove(&old);
@@ -456,7 +456,7 @@ impl ClusterLocations {
         if let Some(number) = self.links.remove(&link) {
             if let Some(place) = self.places.get_mut(&number) {
                 place.link = None;
-                place.readiness = Readiness::default();
+                place.readiness.disconnected();
             }
             self.handle_input(now, number, ClusterInput::Broken);
         }

@@ -87,6 +87,13 @@ impl EdgePlan {
         }
     }
 
+    /// Whether a phase with releases follows. A flaw of the handoff must be found without it.
+    pub(super) const fn has_releases(&self) -> bool {
+        matches!(self.flaw, None | Some(EdgeFlaw::MissesReload | EdgeFlaw::AssumesCode))
+            && self.faults_s > 0
+            && self.seed.is_multiple_of(4)
+    }
+
     /// A plan with one location, one guard and no random faults.
     #[must_use]
     pub const fn calm() -> Self {

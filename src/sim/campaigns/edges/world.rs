@@ -104,7 +104,7 @@ pub fn run_edges(plan: &EdgePlan, text: bool) -> Outcome {
     let mut world = EdgeWorld::new(plan, text);
     world.run_phase(HEALED_NS);
     // Releases come afterwards, so that they change nothing in a seed's first phase.
-    if world.violation.is_none() && plan.faults_s > 0 && plan.seed.is_multiple_of(4) {
+    if world.violation.is_none() && plan.has_releases() {
         world.plan.faults_s += world.now.0 / Nanos::SECOND;
         world.calm = false;
         world.begin_releases();
