@@ -133,7 +133,9 @@ fn measure(args: &ExchangeArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<Valu
     let last = exit.output.lines().last().filter(|_| exit.is_success).unwrap_or_default();
     let mut result: Map<String, Value> = serde_json::from_str(last)
         .map_err(|_| Failure::during("exchange bench", exit.output.trim()))?;
-    print!("{}", exit.output);
+    for line in exit.output.lines().filter(|line| *line != last && !line.starts_with("round ")) {
+        println!("{line}");
+    }
     result.insert("leader_changed".to_owned(), json!(leadership() != Some(first)));
     Ok(result.into())
 }

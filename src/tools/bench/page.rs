@@ -223,7 +223,8 @@ fn body(run: &Run, curves: &[Curve]) -> String {
 }
 
 fn charts(run: &Run, curves: &[Curve]) -> Vec<Chart> {
-    let unit = curves.first().map_or("", |curve| &curve.rounds.unit.0);
+    let Some(first) = curves.first() else { return Vec::new() };
+    let unit = &first.rounds.unit.0;
     let y = || Axis::logarithmic(unit);
     let distance = |what: &str, lines| Chart {
         title: format!("{what}Latency by percentile; the dot is the maximum"),
