@@ -374,6 +374,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let location = LocationFields::KIND;
     let told = match &args.act {
         LocationAct::List => caller.locations(""),
+        LocationAct::One(Act::Show { id }) if !args.json => find_with_link(&caller, id),
         LocationAct::One(one) => act(&caller, one),
         LocationAct::Hold { id } => caller.edit((location, id), json!({"held": true})),
         LocationAct::Release { id } => caller.edit((location, id), json!({"held": false})),
@@ -439,6 +440,16 @@ fn find(caller: &LocationCaller, kind: &str, id: &str) -> Result<Value, Location
         found["clients"] = caller.find("clients", id)?;
         // Without a leader, the status of the modules is unknown.
         found["modules"] = caller.status(id).map(Value::from).unwrap_or_default();
+    }
+    Ok(found)
+}
+
+/// As [`find`], but a follower asks the leader about the link. JSON keeps a follower's null, from which
+/// scripts can tell that this node does not run the modules.
+fn find_with_link(caller: &LocationCaller, id: &str) -> Result<Value, LocationError> {
+    let mut found = find(caller, LocationFields::KIND, id)?;
+    if found["edge"].is_null() {
+        found["edge"] = json!(caller.edge_status(id).ok().flatten());
     }
     Ok(found)
 }

@@ -12,7 +12,7 @@ use quorate_edge::Act;
 use quorate_host::config::units;
 use quorate_runtime::admin::protocol::edges::Edge;
 use quorate_runtime::location_views::{
-    Module, ModuleReport, ModuleStatus, ProcessStatus, Stored, view,
+    Module, ModuleReport, ModuleStatus, ProcessStatus, Stored, System, view,
 };
 use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_runtime::{
@@ -114,6 +114,10 @@ pub(crate) enum ModuleCommand {
         /// Commit to reset to [default: the upstream branch]
         #[arg(default_value = "")]
         commit: String,
+        /// If the edge is away and the cluster has not taken over, record the commit unchecked;
+        /// this needs its full hash
+        #[arg(long)]
+        defer: bool,
         #[command(flatten)]
         then: RepositoryFlags,
     },
@@ -170,7 +174,14 @@ pub(crate) fn run(
             one(&LocationRequest::exec(module, method, text), within)
         }
         ModuleCommand::Reload { module, files, within } => {
-            Ok(vec![(module.clone(), caller.reload(module, files, within.time())?)])
+            let end = caller.reload(module, files, within.time())?;
+            if edge_of(caller, module).is_some_and(|edge| !edge.connected) {
+                complain(
+                    "note: the edge is not connected, and does not catch up on the reload of one \
+                     module; repeat this command when it returns",
+                );
+            }
+            Ok(vec![(module.clone(), end)])
         }
         ModuleCommand::Update { module, within } => {
             one(&LocationRequest::new(Act::Update, module, ""), within)
@@ -183,7 +194,12 @@ pub(crate) fn run(
         ModuleCommand::Pull { location, then } => {
             repository(caller, &LocationRequest::new(Act::Pull, location, ""), then)
         }
-        ModuleCommand::Reset { location, commit, then } => {
+        ModuleCommand::Reset { location, commit, defer: true, then }
+            if is_owner_away(caller, location) =>
+        {
+            defer_reset(caller, location, commit, then.reload)
+        }
+        ModuleCommand::Reset { location, commit, then, .. } => {
             repository(caller, &LocationRequest::new(Act::Reset, location, commit), then)
         }
     }?;
@@ -216,23 +232,81 @@ fn repository(
     let location = &request.target;
     let told = caller.request(request, then.within.time())?;
     let mut ends = vec![(location.clone(), told.clone())];
-    if let RequestEnd::Done(commit) = told.end {
-        let set = Map::from_iter([("commit".to_owned(), commit.into())]);
-        let after = caller.entry("location", location)?;
-        let mut order = location_order("edit", ("location", location), after, set);
-        order["reload"] = then.reload.into();
-        caller.change(&order, &mut |_| {})?;
-        if then.reload {
-            ends.extend(all(caller, "location", location, Act::Reload, &then.within)?);
-            let is_done = ends.iter().all(|(_, told)| told.end.is_done());
-            if let Ok(Some(edge)) = caller.edge(location)
-                && let Some(note) = reload_note(&edge, is_done)
-            {
-                complain(&format!("note: {note}"));
+    match told.end {
+        RequestEnd::Done(commit) => {
+            record_commit(caller, location, &commit, then.reload)?;
+            if then.reload {
+                ends.extend(all(caller, "location", location, Act::Reload, &then.within)?);
+                print_reload_note(
+                    caller,
+                    location,
+                    ends.iter().all(|(_, told)| told.end.is_done()),
+                );
             }
         }
+        RequestEnd::NotDone(_) if is_owner_away(caller, location) => complain(
+            "note: to record a commit while the edge is away, use `reset --defer` with its full hash",
+        ),
+        _ => {}
     }
     Ok(ends)
+}
+
+/// Whether the leader reports that the edge is disconnected, and that the cluster does not act.
+fn is_owner_away(caller: &LocationCaller, location: &str) -> bool {
+    let status = caller.edge_status(location).ok().flatten();
+    status.is_some_and(|edge| !edge.connected && edge.group_acts_with.is_none())
+}
+
+/// Records a commit that no owner has checked. It sends no reload requests, because a returning edge
+/// would then stop its modules before it has their code.
+fn defer_reset(
+    caller: &LocationCaller,
+    location: &str,
+    commit: &str,
+    reload: bool,
+) -> Result<Ends, LocationError> {
+    // A name such as `HEAD~1` would mean another commit on each host.
+    if !matches!(commit.len(), 40 | 64) || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return Err(LocationError::Refused(format!(
+            "the edge is away and cannot resolve {commit:?}; give the commit's full hash"
+        )));
+    }
+    record_commit(caller, location, commit, reload)?;
+    complain("note: the commit is recorded, but the edge has not checked that it exists");
+    if reload {
+        print_reload_note(caller, location, false);
+    }
+    let end = ClientEnd { end: RequestEnd::Done(commit.into()), charge: None };
+    Ok(vec![(location.into(), end)])
+}
+
+fn record_commit(
+    caller: &LocationCaller,
+    location: &str,
+    commit: &str,
+    reload: bool,
+) -> Result<(), LocationError> {
+    let set = Map::from_iter([("commit".to_owned(), commit.into())]);
+    let after = caller.entry("location", location)?;
+    let mut order = location_order("edit", ("location", location), after, set);
+    order["reload"] = reload.into();
+    caller.change(&order, &mut |_| {}).map(drop)
+}
+
+/// The edge of a module's location, if it has had one.
+fn edge_of(caller: &LocationCaller, module: &str) -> Option<Edge> {
+    let module: Stored<Module> = view(&caller.find("module", module).ok()?);
+    let system: Stored<System> = view(&caller.find("system", &module.fields.system).ok()?);
+    caller.edge(&system.fields.location?).ok()?
+}
+
+fn print_reload_note(caller: &LocationCaller, location: &str, is_done: bool) {
+    if let Ok(Some(edge)) = caller.edge(location)
+        && let Some(note) = reload_note(&edge, is_done)
+    {
+        complain(&format!("note: {note}"));
+    }
 }
 
 /// What the operator must know if a reload may not have reached the edge.

@@ -38,15 +38,22 @@ fn judge(edge: &Edge) -> Check {
             about("no report; that needs release 0.1.6 and feature level 8"),
         );
     };
+    let other = code.running.iter().find(|commit| code.checked_out.as_ref() != Some(*commit));
     match &code.problem {
         Some(problem) if !code.ready || code.without_code > 0 => {
             Check::finding(NAME, about(problem), FETCH)
         }
         Some(problem) if code.awaiting_reload > 0 => Check::finding(NAME, about(problem), RELOAD),
         Some(problem) => Check::note(NAME, about(problem), FETCH),
-        None if code.ready => {
-            Check::good(NAME, about("no code is missing, and no reload is pending"))
-        }
+        None if code.ready => match other {
+            // The record does not tell a staged release from a withdrawal without `--reload`.
+            Some(commit) => Check::note(
+                NAME,
+                about(&format!("modules run {commit}, which is not the recorded commit")),
+                format!("unless you have staged a release, {RELOAD}"),
+            ),
+            None => Check::good(NAME, about("no code is missing, and no reload is pending")),
+        },
         None => Check::unknown(NAME, about("still checking out the recorded commit")),
     }
 }

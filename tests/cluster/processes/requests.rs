@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use crate::group::{PATIENCE, err, out, quorate};
 use crate::location::eventually;
 use crate::processes::site::{Site, edge_has};
-use quorate::runtime::{LocationCaller, ask_value, location_order};
-use serde_json::{Map, Value, json};
+use quorate::runtime::{LocationCaller, ask_value};
+use serde_json::{Value, json};
 
 /// It writes which version it is, and what it is told; or has another one do that.
 const MODULE: &str = r#"
@@ -276,26 +276,36 @@ fn edge_reports_its_code_and_catches_up_on_a_missed_reload() {
     let caller = LocationCaller::new(&site.group.nodes[lead].settings.node.admin_socket, PATIENCE);
     assert_ne!(caller.edge("london").unwrap().unwrap().reload_id, 0);
 
-    // This is what `reset --reload` records after a failover, which would take 10 seconds.
     site.cut(true);
     site.until("the edge is away", |shown| shown["edge"]["connected"] == false);
-    let set = Map::from_iter([("commit".to_owned(), "absent".into())]);
-    let after = caller.entry("location", "london").unwrap();
-    let mut reload = location_order("edit", ("location", "london"), after, set);
-    reload["reload"] = true.into();
-    caller.change(&reload, &mut |_| {}).unwrap();
+    assert!(order(&site, other, &["show", "london"]).1.contains("not connected"));
+    for (args, advice) in [
+        (&["reload", "lamp", "--within-ms=1"][..], "repeat this command when it returns"),
+        (&["reset", "london", "--within-ms=1"][..], "use `reset --defer`"),
+        (&["reset", "london", "HEAD~1", "--defer"][..], "give the commit's full hash"),
+    ] {
+        let (exit, said) = order(&site, lead, args);
+        assert!(exit == 1 && said.contains(advice), "{said}");
+    }
+    let absent = "1".repeat(40);
+    site.done(lead, &["reset", "london", &absent, "--reload", "--defer"]);
     site.cut(false);
     let listen = format!("--set=edge.listen={}", site.door(other));
-    eventually("a follower's doctor names the edge's problem", || {
-        let report = out(&site.group.run(other, "doctor", &[&listen, "--timeout-ms=100"]));
-        if report.contains("await a reload: 2; cannot check out") { Ok(()) } else { Err(report) }
-    });
+    let doctor_prints = |site: &Site, text: &str| {
+        eventually(text, || {
+            let report = out(&site.group.run(other, "doctor", &[&listen, "--timeout-ms=100"]));
+            if report.contains(text) { Ok(()) } else { Err(report) }
+        });
+    };
+    doctor_prints(&site, "await a reload: 2; cannot check out");
     assert_eq!(site.done(other, &["show", "london"])["edge_code"]["running"], json!([bad]));
 
     site.done(lead, &["edit", "london", "--commit", &good]);
     let status =
         wait_until(&mut site, "it catches up", |status| status[1]["how"]["commit"] == *good);
     assert_eq!(status[1]["how"]["restarts"], 2, "one for each reload");
+    site.done(lead, &["edit", "london", "--commit", &bad]);
+    doctor_prints(&site, &format!("modules run {good}, which is not the recorded commit"));
 
     site.done(lead, &["take-over", "london", "--wait=40"]);
     site.done(lead, &["edit", "london", "--commit", "absent"]);

@@ -12,7 +12,8 @@ use serde_json::{Map, Value, json};
 
 use super::admin::{LocationCaller, LocationError, TRIES_MAX};
 use super::views::{
-    LocationList, Lookup, Module, ModuleReport, ModuleStatus, OutputPage, Stored, to_json, view,
+    EdgeStatus, LocationList, Lookup, Module, ModuleReport, ModuleStatus, OutputPage, Stored,
+    to_json, view,
 };
 use crate::admin::client::decode;
 use crate::admin::protocol::response::TaskResult;
@@ -323,6 +324,14 @@ impl LocationCaller {
         Ok(modules)
     }
 
+    /// The state of a location's link, or `None` if no leader answers.
+    #[doc(hidden)]
+    pub fn edge_status(&self, location: &str) -> Result<Option<EdgeStatus>, LocationError> {
+        let request = Request::Locations(Some("location".into()), Some(location.into()));
+        let reply = self.node().ask(&request, Route::Leader)?.unwrap_or_default();
+        Ok(view::<Lookup<()>>(&reply).edge)
+    }
+
     /// Returns a location's modules. The key `how` holds each one's state, restart count, last exit
     /// status and last output line, or null if the owner is unreachable. An empty `location`
     /// selects the systems that have no location.
@@ -332,9 +341,7 @@ impl LocationCaller {
     pub fn status(&self, location: &str) -> Result<Vec<Value>, LocationError> {
         let modules = self.modules_of("location", location)?;
         let reachable = location.is_empty() || {
-            let request = Request::Locations(Some("location".into()), Some(location.into()));
-            let reply = self.node().ask(&request, Route::Leader)?.unwrap_or_default();
-            let edge = view::<Lookup<()>>(&reply).edge.unwrap_or_default();
+            let edge = self.edge_status(location)?.unwrap_or_default();
             edge.connected || edge.group_acts_with.is_some()
         };
         let requests: Vec<_> = modules
