@@ -177,7 +177,7 @@ pub(crate) fn run(
             let end = caller.reload(module, files, within.time())?;
             if edge_of(caller, module).is_some_and(|edge| !edge.connected) {
                 complain(
-                    "note: the edge is not connected, and does not catch up on the reload of one \
+                    &"note: the edge is not connected, and does not catch up on the reload of one \
                      module; repeat this command when it returns",
                 );
             }
@@ -245,7 +245,7 @@ fn repository(
             }
         }
         RequestEnd::NotDone(_) if is_owner_away(caller, location) => complain(
-            "note: to record a commit while the edge is away, use `reset --defer` with its full hash",
+            &"note: to record a commit while the edge is away, use `reset --defer` with its full hash",
         ),
         _ => {}
     }
@@ -273,7 +273,7 @@ fn defer_reset(
         )));
     }
     record_commit(caller, location, commit, reload)?;
-    complain("note: the commit is recorded, but the edge has not checked that it exists");
+    complain(&"note: the commit is recorded, but the edge has not checked that it exists");
     if reload {
         print_reload_note(caller, location, false);
     }
