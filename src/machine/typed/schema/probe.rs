@@ -130,6 +130,8 @@ pub(super) struct Prober {
     pub(super) has_own_text: bool,
     /// How many types have asked that since the last request. A `Cell` would take `Sync` from `Types`.
     text_questions: AtomicUsize,
+    /// How many values of this run have asked that, and have a known text form.
+    pub(super) known_texts: usize,
     mode: Mode,
     /// By type and position in its parent: how many samples it has rejected.
     samples: BTreeMap<(&'static str, usize), usize>,
@@ -146,6 +148,7 @@ impl Prober {
         self.found = None;
         self.target = None;
         self.advanced = false;
+        self.known_texts = 0;
         self.open.clear();
         let sample = if let Mode::Build(sample) = mode { sample } else { 0 };
         Probe { prober: self, path: Some(path), sample, depth: 0 }
@@ -226,9 +229,11 @@ impl Probe<'_> {
         name: &'static str,
         request: Request,
     ) -> Result<(), Stop> {
-        let is_known = matches!(request, Request::Since(_)) || KNOWN_TEXTS.contains(&visitor[1]);
+        let has_known_text = KNOWN_TEXTS.contains(&visitor[1]);
+        let is_known = has_known_text || matches!(request, Request::Since(_));
         let questions = core::mem::take(self.prober.text_questions.get_mut());
         self.prober.has_own_text |= questions > usize::from(is_known);
+        self.prober.known_texts += usize::from(has_known_text && questions > 0);
         if self.depth > DEPTH_MAX {
             return Err(Stop::Blocked);
         }

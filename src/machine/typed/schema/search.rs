@@ -1,7 +1,7 @@
 //! Finds the properties of a type that show only when a value is serialized.
 
 use core::any::type_name;
-use core::cell::RefCell;
+use core::cell::{Cell, RefCell};
 use core::panic::Location;
 
 use serde::ser::{self, Serialize};
@@ -27,6 +27,13 @@ pub(super) fn collection_sizes(value: &impl Serialize) -> Vec<Size> {
     sizes.into_inner()
 }
 
+/// Returns how many parts of the value ask whether they are written as text.
+pub(super) fn text_questions(value: &impl Serialize) -> usize {
+    let count = Cell::new(0);
+    let _ = value.serialize(Search("", "", Goal::TextQuestions(&count))); // encoding reports a failure
+    count.get()
+}
+
 /// Whether serializing the value shows `goal`.
 pub(super) fn shows(value: &impl Serialize, goal: Goal<'_>) -> bool {
     value.serialize(Search("", "", goal)).is_err_and(|end| end.0.is_some())
@@ -43,6 +50,7 @@ pub(super) enum Goal<'a> {
     Member(Name, Name),
     Omitted,
     Sizes(&'a RefCell<Vec<Size>>),
+    TextQuestions(&'a Cell<usize>),
     Unordered,
 }
 
@@ -189,6 +197,9 @@ impl ser::Serializer for Search<'_> {
         self.collect_seq(entries)
     }
     fn is_human_readable(&self) -> bool {
+        if let Goal::TextQuestions(count) = self.2 {
+            count.set(count.get() + 1);
+        }
         false
     }
 }

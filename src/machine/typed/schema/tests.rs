@@ -374,3 +374,20 @@ fn type_with_its_own_text_form_is_noticed() {
     assert!(!Types::default().has_own_text::<Plain>());
     assert!(Types::default().has_own_text::<(Plain, Option<core::net::Ipv4Addr>)>());
 }
+
+#[test]
+fn text_form_that_is_only_written_is_noticed() {
+    #[derive(serde::Deserialize)]
+    struct Ticket(u64);
+
+    impl serde::Serialize for Ticket {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            if serializer.is_human_readable() {
+                return serializer.collect_str(&format_args!("T-{}", self.0));
+            }
+            serializer.serialize_u64(self.0)
+        }
+    }
+
+    assert!(Types::default().has_own_text::<(uuid::Uuid, Result<u8, Vec<Option<Ticket>>>)>());
+}

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::probe::{Found, Mode, Prober, Request, Step};
-use super::search::{Goal, omitted_field, shows, unordered_collection};
+use super::search::{Goal, omitted_field, shows, text_questions, unordered_collection};
 use super::{Member, Schema, Shape};
 use crate::typed::changed::Prefix;
 use crate::typed::{Message, Replicated, Value};
@@ -186,6 +186,8 @@ fn run<T: Serialize + DeserializeOwned>(
         if let Some(field) = omitted_field(&value) {
             return Some(Loss::Omitted(field));
         }
+        // A type may have a text form that it writes, but never reads.
+        prober.has_own_text |= text_questions(&value) > prober.known_texts;
         let Ok(bytes) = postcard::to_stdvec(&value) else { return Some(Loss::Untried) };
         let Ok((read, [])) = postcard::take_from_bytes::<T>(&bytes) else {
             return Some(Loss::Other);
@@ -280,6 +282,8 @@ impl Walk<'_> {
         if matches!(found.request, Request::SelfDescribing | Request::Exempt) {
             return;
         }
+        // Only a value could rule out a text form that is written but never read.
+        self.types.prober.has_own_text = true;
         if !core::mem::replace(&mut self.is_in_untried, true) {
             let text =
                 format!("{place}: the encoding of {}, for lack of a valid sample", short(rust));
