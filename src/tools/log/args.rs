@@ -63,6 +63,7 @@ impl Source {
                 Failure::usage("an archive can only be joined to a directory").at(&self.path)
             );
         }
+        archive.metadata().map_err(|error| Failure::usage(error).at(archive))?;
         let reader = self.open()?;
         if reader.before().position.0 > 0 {
             self.archive = Some(reader.check_archive(archive).map_err(Failure::usage)?);

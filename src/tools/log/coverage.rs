@@ -37,7 +37,7 @@ impl LateStart {
 
     pub(crate) fn warning(self) -> String {
         format!(
-            "--since reaches before this log, which begins with entry {} at {}; earlier entries are not read (see --archive)",
+            "this log begins with entry {} at {}; earlier entries are not read (see --archive)",
             self.sequence,
             time_text(self.time)
         )

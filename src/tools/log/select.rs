@@ -177,6 +177,12 @@ impl Stretch {
         }
     }
 
+    /// Whether any flag sets a lower bound.
+    pub(crate) fn has_start(&self) -> bool {
+        let ranges = [&self.position, &self.sequence, &self.term];
+        self.since.is_some() || ranges.into_iter().flatten().any(|range| range.start > 0)
+    }
+
     /// Whether it is the whole log.
     pub fn is_everything(&self) -> bool {
         self.position.is_none()

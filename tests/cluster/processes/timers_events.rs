@@ -214,6 +214,10 @@ fn timers_fill_half_of_the_queue_and_are_reported_until_events_max_is_raised() {
     wait("the line", || {
         status().contains("behind 128 unfinished events (Q-1530; raise events_max)")
     });
+    wait("the hold", || {
+        let slow = quorate().arg("slow").arg(folder.0.path().join("node-0")).output().unwrap();
+        out(&slow).lines().any(|line| line.contains("the timers waited") && line.contains("event"))
+    });
 
     engine.raise_limit("events_max", 600_000).unwrap();
     for id in 0..200 {

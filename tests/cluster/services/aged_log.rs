@@ -110,6 +110,8 @@ fn aged_log_gives_the_answers_of_the_whole_log_or_says_what_is_missing() {
     let by_entry = trace(&format!("backups/late --entry {} {configured}", first_entry(&whole)));
     assert_eq!(story(&by_entry), story(&whole)[..3]);
     shows(&["does not lead to entry"], || trace(&format!("{old} --archive backups/early")));
+    assert!(trace(&format!("{old} --archive absent")).contains("No such file"));
+    assert!(trace("backups/late --entry 9").contains("this log begins with entry"));
 
     let first = run(&group, "log dump backups/late --kind command -n 1");
     let first: u64 = first.split_once(r#""account":"#).unwrap().1[..20].parse().unwrap();
@@ -129,4 +131,9 @@ fn aged_log_gives_the_answers_of_the_whole_log_or_says_what_is_missing() {
     let replay = format!("{replay} --archive archive");
     let report = drive(LEDGER.command(), &group, &replay, [archived, ACCOUNTS - archived]);
     assert!(report["log_begins"].is_null(), "{report}");
+    let replay = format!("{target} --speed 100x --credentials {}", other.path().display());
+    drive(LEDGER.command(), &group, &format!("{replay} --replay archive"), [0, archived]);
+    let replay = format!("{replay} --replay backups/late");
+    let report = drive(LEDGER.command(), &group, &replay, [0, ACCOUNTS - archived]);
+    assert!(report["log_begins"]["sequence"].is_u64(), "{report}");
 }

@@ -10,6 +10,7 @@ enum Command {
     Offer { token: u64, price: f64 },
     Amend { previous: u64, price: f64 },
     Take { maker: u64, host: Ipv4Addr },
+    Counter { maker: u64, token: u64 },
 }
 
 #[derive(Serialize, Deserialize)]

@@ -266,6 +266,38 @@ fn typed_ids_are_followed_within_an_anonymous_session_and_any_value_is_found() {
 }
 
 #[test]
+fn assigned_id_leads_to_its_own_order_across_a_snapshot_and_a_restore() {
+    let mut group = DEALS.start(1, &[]);
+    let run = |group: &Group, line: &str| {
+        printed(DEALS.command(), group, &format!("{line} --config group/node-0.toml"))
+    };
+    let send = |group: &Group, name: &str, commands: &str| {
+        let credential = group.path().join(format!("{name}.credential"));
+        DEALS.ok(group, 0, &["send", "--credential", credential.to_str().unwrap()], commands);
+    };
+    run(&group, "identity issue alice bob --dir .");
+    fs::create_dir(group.path().join("backups")).unwrap();
+    send(&group, "alice", r#"{"Offer":{"token":700,"price":1.25}}"#);
+    run(&group, "backup --to backups/kept");
+    send(&group, "bob", &r#"{"Counter":{"maker":9001,"token":1}} "#.repeat(30));
+    run(&group, "backup --to backups/undone");
+    group.stop(0);
+    run(&group, "restore --from backups/kept --yes");
+    DEALS.start_node(&mut group, 0);
+    send(&group, "bob", r#"{"Offer":{"token":2,"price":3}}"#);
+    DEALS.ok(&group, 0, &["snapshot"], "");
+    let counter = r#"{"Counter":{"maker":9001,"token":800}} {"Amend":{"previous":800,"price":2}}"#;
+    send(&group, "bob", counter);
+    group.stop(0);
+    for line in ["trace =9001", "trace =9001 --backup backups"] {
+        let text = run(&group, line);
+        assert!(text.contains("Offer") && text.contains(r#""token":800"#), "{text}");
+        assert!(!text.contains("Amend") && !text.contains(r#""token":1}"#), "{text}");
+    }
+    assert!(run(&group, "trace =9001 --backup backups/undone").contains("ends in another history"));
+}
+
+#[test]
 fn restore_hides_undone_waits_and_its_copy_is_not_replayed_to_the_origin() {
     let mut group = TICKETS.start(1, &[]);
     let run = |group: &Group, line: &str| printed(TICKETS.command(), group, line);

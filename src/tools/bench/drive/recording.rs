@@ -19,7 +19,7 @@ use super::setup::Cluster;
 use super::tally::Timetable;
 use crate::failure::Failure;
 use crate::log::args::Source;
-use crate::log::coverage::LateStart;
+use crate::log::coverage::{LateStart, is_archive};
 use crate::log::ignored::mark;
 use crate::log::printer::Printer;
 use crate::log::select::own_bytes;
@@ -37,7 +37,7 @@ pub(super) struct Recording {
     pub(super) timetable: Timetable,
     /// The identity of each session of the timetable. Anonymous clients share one, which keeps their order.
     pub(super) identities: Vec<Option<String>>,
-    /// Set if the log begins after `--since`.
+    /// Set if the log lacks its first entries, and `--since` or a range without a start asks for them.
     pub(super) late_start: Option<LateStart>,
 }
 
@@ -54,6 +54,9 @@ impl Recording {
         if let Some(archive) = &args.archive {
             source.join(archive)?;
         }
+        // The commit of an archive's last entries is recorded in a segment that is still on the node.
+        let committed = source.open()?.limit();
+        source.uncommitted = is_archive(path);
         let mut reader = source.open()?;
         let target = cluster.config.group;
         if descends_from(path, reader.group(), target) {
@@ -69,7 +72,8 @@ impl Recording {
         let shared = last_shared(&mut starts, &cluster.directory, target);
         let senders = Senders::new([path], None);
         let mut ignored = reader.ignored_commands();
-        let late_start = LateStart::of(&reader).filter(|start| start.misses(stretch.since));
+        let late_start = LateStart::of(&reader)
+            .filter(|start| !stretch.has_start() || start.misses(stretch.since));
         if let Some(start) = late_start {
             complain(&format_args!("warning: {}", start.warning()));
         }
@@ -85,6 +89,11 @@ impl Recording {
                     return Ok(ControlFlow::Break(()));
                 }
                 Step::Frame(_, found, after) => (found, after),
+                // The last of some copied segments may end in half an entry.
+                Step::Problem(problem) if source.uncommitted && problem.from >= committed => {
+                    complain(&format_args!("warning: the replay ends early: {problem}"));
+                    return Ok(ControlFlow::Break(()));
+                }
                 Step::Problem(problem) => return Err(Failure::failed(problem).into()),
             };
             let session = found

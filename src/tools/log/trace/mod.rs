@@ -169,11 +169,10 @@ pub fn run(
         OWN_CODEC.get_or_init(|| Codec::custom(service));
     }
     source.read(|_, reader| {
-        let backups = &args
-            .backup
-            .as_deref()
-            .map(|path| Backups::at(path, reader.group()))
-            .unwrap_or_default();
+        let backups = &match &args.backup {
+            Some(path) => Backups::at(path, &mut open_continuation(source, settings)?),
+            None => Backups::default(),
+        };
         let printer = &Printer::of(backups.newest_first().next().unwrap_or(path));
         let story = Story::new(printer, Vec::new());
         let directories = [path].into_iter().chain(backups.newest_first());
@@ -199,6 +198,17 @@ pub fn run(
 
 fn configured_archive<'a>(settings: Option<&'a Settings>, log: &Path) -> Option<&'a Path> {
     settings?.retention.archive.as_deref().filter(|_| log.is_dir() && !is_archive(log))
+}
+
+/// The archive may hold the entries between a backup and the log, even if it is not searched.
+fn open_continuation(source: &Source, settings: Option<&Settings>) -> Result<LogReader, Failure> {
+    let mut reader = source.open_with(ReadOptions::default())?;
+    let archive = configured_archive(settings, source.path());
+    // The replay reports the gap if it needs an archive that does not fit.
+    if let Some(archive) = archive.and_then(|path| reader.check_archive(path).ok()) {
+        reader.join(archive).map_err(Failure::failed)?;
+    }
+    Ok(reader)
 }
 
 struct Tracer<'a> {
@@ -247,9 +257,17 @@ impl Tracer<'_> {
                 "{what} is read as the number of an entry; for an order's id, pass ={what}"
             ));
         }
-        let absent = Failure::finding("no such command in this log");
+        let absent = self.no_such("command");
         let command = found.map_err(|error| gone(self.reader, &error))?.ok_or(absent)?;
         self.show(&command)
+    }
+
+    fn no_such(&self, noun: &str) -> Failure {
+        let failure = Failure::finding(format_args!("no such {noun} in this log"));
+        match LateStart::of(self.reader) {
+            Some(start) => failure.hint(start.warning()),
+            None => failure,
+        }
     }
 
     /// A number may be both an entry and a value. Each gets its trace, because a guess could show the wrong order.
@@ -282,9 +300,7 @@ impl Tracer<'_> {
             return self.show(&command);
         }
         if !entry::is_for_service(self.reader, first) && self.story.terms.is_empty() {
-            return Err(
-                Failure::finding("no such command, timer or result of a call in this log").into()
-            );
+            return Err(self.no_such("command, timer or result of a call").into());
         }
         // Only a replay can describe any other entry.
         let Some((replay, applied)) = self.replay_through(first, "entry")? else {
@@ -338,22 +354,17 @@ impl Tracer<'_> {
             self.settings,
             start,
             self.open_stored(),
-        )?;
-        let continuation = backup.map(|_| self.open_continuation());
+        )
+        .map_err(|why| match (why, &backup) {
+            (Unavailable::Replay(why), Some(backup)) => {
+                Unavailable::Replay(format!("in {}, {why}", backup.path().display()).into())
+            }
+            (why, _) => why,
+        })?;
+        let continuation = backup.map(|_| open_continuation(self.source, self.settings));
         replay.continuation =
             continuation.transpose().map_err(|error| Unavailable::Replay(error.into()))?;
         Ok(replay)
-    }
-
-    /// The archive may hold the entries between a backup and the log, even if it is not searched.
-    fn open_continuation(&self) -> Result<LogReader, Failure> {
-        let mut reader = self.source.open_with(ReadOptions::default())?;
-        let archive = configured_archive(self.settings, self.source.path());
-        // The replay reports the gap if it needs an archive that does not fit.
-        if let Some(archive) = archive.and_then(|path| reader.check_archive(path).ok()) {
-            reader.join(archive).map_err(Failure::failed)?;
-        }
-        Ok(reader)
     }
 
     /// The command, and the index of the term that it has.

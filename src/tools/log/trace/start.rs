@@ -1,6 +1,7 @@
 //! Finds the entry with which the trace of a value starts.
 
 use std::io;
+use std::ops::Range;
 
 use serde_json::json;
 
@@ -8,7 +9,7 @@ use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_base::types::Sequence;
 use quorate_io::log_reader::Target;
-use quorate_machine::service::MessageKind;
+use quorate_machine::service::{IdFields, MessageKind};
 use quorate_machine::testing::Entry;
 use quorate_machine::typed::Schema;
 use quorate_runtime::terminal::complain;
@@ -64,7 +65,7 @@ impl Tracer<'_> {
         self.find_in_output(what, from)
     }
 
-    /// The entry since the last snapshot whose result has assigned the id that `command` uses.
+    /// The entry whose result has assigned the id that `command` uses.
     /// The trace's own replay will report any error.
     fn assigner(&mut self, command: &Command, from: Sequence) -> Option<Sequence> {
         let printer = self.story.printer;
@@ -82,17 +83,63 @@ impl Tracer<'_> {
         let term = Term::parse(&format!("{field}={}", terms[0].value), self.args.sender.as_deref());
         let story = Story::new(printer, vec![term]);
         let end = command.header.sequence();
-        let mut replay = self.open_replay(Some(end)).ok()?;
-        replay.approach(from).ok()?;
-        while replay.next_entry() < end {
+        let is_in_messages = field == ORDER_ID;
+        let nearest = self.open_replay(Some(end)).ok()?;
+        let mut searched = nearest.next_entry();
+        let mut found = self.assigner_in(nearest, from..end, &story, is_in_messages);
+        // Any other field may be no id at all, so it is not worth a longer replay.
+        let is_global =
+            |kind: &IdFields| matches!(kind, IdFields::Global([own, ..]) if *own == field);
+        let is_id = is_in_messages || printer.id_fields().unwrap_or_default().iter().any(is_global);
+        if found.is_some() || !is_id {
+            return found;
+        }
+        // A client may have chosen an id that its reply only repeats, so a longer replay needs a reason.
+        let refers =
+            |bytes: &Vec<u8>| !story.terms[0].is_in(&printer.value(MessageKind::Command, bytes));
+        let is_wanted = self.args.since.is_some() || command.parts.iter().all(refers);
+        if is_wanted
+            && from < searched
+            && let Some(earlier) = self.open_search(from)
+        {
+            let rest = from..searched;
+            searched = searched.min(earlier.next_entry());
+            found = self.assigner_in(earlier, rest, &story, is_in_messages);
+        }
+        let searched = searched.max(from);
+        if found.is_none() && searched.0 > 1 {
+            complain(&format_args!(
+                "an entry before {searched} may have assigned this id; see --since and --archive"
+            ));
+        }
+        found
+    }
+
+    fn assigner_in(
+        &mut self,
+        mut replay: Replay,
+        entries: Range<Sequence>,
+        story: &Story<'_>,
+        is_in_messages: bool,
+    ) -> Option<Sequence> {
+        replay.approach(entries.start).ok()?;
+        while replay.next_entry() < entries.end {
             let applied = replay.step().ok()??;
             let assigns = story.is_in_reply(&applied.entry, Party::Anyone)
-                || (field == ORDER_ID && story.is_in_output(&applied, Party::Anyone));
+                || (is_in_messages && story.is_in_output(&applied, Party::Anyone));
             if assigns && self.is_of_sender(&applied.entry).ok()? {
                 return Some(applied.entry.sequence);
             }
         }
         None
+    }
+
+    /// The replay for a search of the replies. It may start after `from`.
+    fn open_search(&self, from: Sequence) -> Option<Replay> {
+        // Only `--since` leads to a superseded snapshot, because that replay may cover the whole log.
+        let is_placed = self.args.since.is_some() || self.args.backup.is_some();
+        let placed = is_placed.then(|| self.open_replay(Some(from)).ok()).flatten();
+        placed.or_else(|| self.open_replay(None).ok())
     }
 
     fn find_in_output(
@@ -101,10 +148,7 @@ impl Tracer<'_> {
         from: Sequence,
     ) -> io::Result<Result<Sequence, Failure>> {
         let (stored_from, published) = self.find_in_stored(from)?;
-        // Only `--since` leads to a superseded snapshot, because that replay may cover the whole log.
-        let is_placed = self.args.since.is_some() || self.args.backup.is_some();
-        let placed = is_placed.then(|| self.open_replay(Some(from)).ok()).flatten();
-        let replay = placed.or_else(|| self.open_replay(None).ok());
+        let replay = self.open_search(from);
         let replayed_from = replay.as_ref().map(|replay| replay.next_entry().max(from));
         if let Some(first) = replayed_from.filter(|first| *first > from) {
             complain(&format_args!(

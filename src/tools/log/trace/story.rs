@@ -29,6 +29,8 @@ pub(super) struct Story<'a> {
     pub(super) slow: Vec<SlowRecord>,
     /// Only the first reply assigns the order's id.
     has_reply: bool,
+    /// The sender of the first command.
+    owner: Option<Scope>,
 }
 
 impl<'a> Story<'a> {
@@ -40,6 +42,7 @@ impl<'a> Story<'a> {
             started: Vec::new(),
             slow: Vec::new(),
             has_reply: false,
+            owner: None,
         }
     }
 
@@ -107,6 +110,13 @@ impl<'a> Story<'a> {
             _ => Scope::of(sender),
         };
         let declared = self.printer.id_fields();
+        // A counterparty's command refers to this order, but its own ids lead to another.
+        let owner = self.owner.get_or_insert_with(|| scope.clone());
+        if declared.is_some()
+            && matches!((&*owner, &scope), (Scope::Identity(own), Scope::Identity(other)) if own != other)
+        {
+            return false;
+        }
         let ids = Term::ids_in(message, &scope, declared);
         for id in &ids {
             if declared.is_none() && matches!(id.scope, Scope::Session(_)) {
@@ -356,5 +366,35 @@ fn replies(entry: &Entry) -> &[Vec<u8>] {
     match &entry.action {
         Action::Commands { result: Ok(replies), .. } => replies,
         _ => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use quorate_base::types::SessionId;
+    use quorate_replica::waits::Hold;
+
+    use super::*;
+
+    #[test]
+    fn hold_is_shown_for_its_own_session_and_only_up_to_the_entry() {
+        const MS: u64 = Nanos::MILLISECOND;
+        let printer = Printer::of(Path::new(""));
+        let mut story = Story::new(&printer, Vec::new());
+        for session in [0, 7].map(SessionId) {
+            let hold = Hold { session, until: Nanos(100 * MS), ..Hold::default() };
+            story.slow.push(SlowRecord::of_hold(&hold, Timestamp(1100 * MS)));
+        }
+        let held = |session, ms: u64| {
+            let event = story.waits(Sequence(9), Timestamp(ms * MS), Some(session)).pop()?;
+            assert_eq!(event.what, "held");
+            event.detail["text"].as_str().map(str::to_owned)
+        };
+        assert!(held(7, 1040).unwrap().starts_with("session 7 waited 40.0 ms"));
+        assert!(held(0, 1100).unwrap().starts_with("the timers waited 100.0 ms"));
+        assert!(held(7, 1130).unwrap().contains("until 30.0 ms before this entry"));
+        assert_eq!([held(8, 1040), held(7, 990), held(7, 1300)], [None, None, None]);
     }
 }
