@@ -13,12 +13,14 @@ use quorate_runtime::{Held, SlowRecord};
 
 use super::svg::{Axis, Chart, Line, escape};
 use crate::failure::Failure;
-use crate::slow::{Recorders, awaited, milliseconds};
+use crate::slow::{Collected, Recorders, awaited, milliseconds};
 
 const QUICK: &str = "under 1 ms";
 const GENERATOR: &str = "generator";
 /// The wait of other entries counts only if it alone covers a latency divided by this.
 const OUTAGE_DIVISOR: u64 = 8;
+/// A node's clock is judged only by at least this many commands.
+const CLOCK_SAMPLES_MIN: usize = 3;
 const HEADINGS: [&str; 5] = ["tail by cause", "samples", "slowest", "entry", "waited for"];
 
 /// How the leader knows the sender of a command.
@@ -160,8 +162,40 @@ pub(super) fn explain(
     let periods = samples.iter().map(Sample::period);
     let period = periods.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
     let collected = recorders.collect(own, group, &period.unwrap_or_default())?;
+    explain_by(samples, &collected);
+    Ok(())
+}
+
+/// A lower bound on how far a leader's clock is from the generator's. With equal clocks, the wait of a
+/// batch lies within the latency of its first entry.
+fn disagreement_ns(samples: &[Sample], records: &[SlowRecord]) -> u64 {
+    let periods: BTreeMap<_, _> = samples.iter().map(|it| (it.entry, it.period())).collect();
+    let mut by_node = BTreeMap::<_, Vec<_>>::new();
+    for SlowRecord { node, batch, .. } in records.iter().filter(|it| it.held().is_none()) {
+        let Some(period) = periods.get(&Some(batch.first)) else { continue };
+        let early_ns = period.start.saturating_sub(batch.received);
+        let late_ns = batch.ended().saturating_sub(period.end);
+        by_node.entry(node).or_default().push(early_ns.max(late_ns));
+    }
+    // A few records may be of truncated entries, whose numbers were used again.
+    let median = |mut gaps: Vec<u64>| {
+        gaps.sort_unstable();
+        gaps[gaps.len() / 2]
+    };
+    by_node.into_values().filter(|it| it.len() >= CLOCK_SAMPLES_MIN).map(median).max().unwrap_or(0)
+}
+
+fn explain_by(samples: &mut [Sample], collected: &Collected) {
+    let apart_ns = disagreement_ns(samples, &collected.records);
     let sent: BTreeSet<_> = samples.iter().filter_map(|it| it.entry).collect();
     for sample in samples.iter_mut().filter(|it| collected.nodes > 0 && it.cause != QUICK) {
+        if sample.latency_ns < apart_ns {
+            if sample.explained_ns == 0 {
+                sample.waited_for =
+                    format!("the clocks differ by {} or more", milliseconds(apart_ns));
+            }
+            continue;
+        }
         sample.explain(&collected.records, &sent);
         let is_lost = |&(time, bound_ns): &(u64, u64)| {
             sample.due_ns < time && sample.latency_ns / 3 < bound_ns
@@ -170,7 +204,6 @@ pub(super) fn explain(
             sample.waited_for = "the node has overwritten its records".into();
         }
     }
-    Ok(())
 }
 
 /// The samples of each cause. The slowest sample is first, and so is its cause.
@@ -261,6 +294,27 @@ mod tests {
             let mut sample = Sample::new(100 * MS, latency * MS, Some(entry), paused * MS);
             sample.explain(&records, &BTreeSet::from([entry]));
             assert_eq!(sample.cause, cause, "{sample:?}");
+        }
+    }
+
+    #[test]
+    fn wait_shorter_than_the_disagreement_of_the_clocks_has_no_cause() {
+        let waits = [(1, 0, 10), (2, 10, 10), (3, 20, 10), (4, 30, 500), (5, 530, 10)];
+        for (node_ms, short) in [(1000, "disk"), (1020, "unknown"), (980, "unknown")] {
+            let records = waits.map(|(entry, at, ms)| {
+                let mut record = SlowRecord::default();
+                record.batch.first = entry;
+                record.batch.last = entry;
+                record.batch.received = (node_ms + at) * MS;
+                record.batch.waits_ns[Cause::Disk as usize] = ms * MS;
+                record
+            });
+            let mut samples =
+                waits.map(|(entry, at, ms)| Sample::new((1000 + at) * MS, ms * MS, Some(entry), 0));
+            let collected = Collected { records: records.into(), nodes: 1, ..Collected::default() };
+            explain_by(&mut samples, &collected);
+            assert_eq!(samples[0].waited_for.contains("differ by 20.0 ms"), node_ms != 1000);
+            assert_eq!(samples.map(|it| it.cause), [short, short, short, "disk", short]);
         }
     }
 

@@ -368,7 +368,7 @@ fn stream_with_an_invalid_name_cannot_be_declared() {
 
 #[test]
 fn type_with_its_own_text_form_is_noticed() {
-    type Plain = (u64, String, Option<uuid::Uuid>, crate::typed::Since<2, u8>);
+    type Plain = (u64, String, Option<uuid::Uuid>, Since<2, u8>);
     #[cfg(feature = "fix")]
     assert!(!Types::default().has_own_text::<crate::fix::Input>());
     assert!(!Types::default().has_own_text::<Plain>());
@@ -380,7 +380,7 @@ fn text_form_that_is_only_written_is_noticed() {
     #[derive(serde::Deserialize)]
     struct Ticket(u64);
 
-    impl serde::Serialize for Ticket {
+    impl Serialize for Ticket {
         fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
             if serializer.is_human_readable() {
                 return serializer.collect_str(&format_args!("T-{}", self.0));

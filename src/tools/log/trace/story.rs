@@ -113,7 +113,9 @@ impl<'a> Story<'a> {
         // A counterparty's command refers to this order, but its own ids lead to another.
         let owner = self.owner.get_or_insert_with(|| scope.clone());
         if declared.is_some()
-            && matches!((&*owner, &scope), (Scope::Identity(own), Scope::Identity(other)) if own != other)
+            && let Scope::Identity(own) = &*owner
+            && let Scope::Identity(other) = &scope
+            && own != other
         {
             return false;
         }
