@@ -1,7 +1,7 @@
 //! Generates the status page's tables from doc comments, and the limits page's numbers from constants.
-//! `QUORATE_BLESS=1 cargo rules` rewrites the pages.
+//! `QUORATE_BLESS=1 cargo rules` rewrites the pages. The keys of the FIX gateway file are only compared.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
 
@@ -43,6 +43,27 @@ fn limits_page_is_current() {
 }
 
 #[test]
+fn fix_file_page_has_exactly_the_keys_of_the_file() {
+    let page = read("docs/reference/fix-file.md");
+    let source = read("src/runtime/fix/config.rs") + &read("src/runtime/fix/defaults.rs");
+    let declared = |name: &str| -> BTreeSet<String> {
+        let all = fields(&source, &format!("struct {name} {{\n"));
+        all.into_iter().map(|field| field.key).collect()
+    };
+    let section =
+        |heading: &str| page.split("\n## ").find(|text| text.starts_with(heading)).unwrap();
+    let listed = |heading: &str| -> BTreeSet<String> {
+        let cells = section(heading).lines().filter_map(|row| row.split('|').nth(1));
+        cells.flat_map(quoted_names).collect()
+    };
+    assert_eq!(listed("Keys of the gateway"), declared("Fields"));
+    let accepting = listed("Keys of a counterparty");
+    assert_eq!(&accepting | &listed("Keys for dialling"), declared("Counterparty"));
+    let (_, shared) = section("Shared defaults").split_once(" takes ").unwrap();
+    assert_eq!(quoted_names(shared.split_once('.').unwrap().0), declared("Defaults"));
+}
+
+#[test]
 fn an_outdated_limit_is_rewritten_in_its_unit() {
     let value = |name: &str| if name == "A" { 2048 * 1024 } else { 3 * SECOND_NS };
     assert_eq!(
@@ -50,6 +71,12 @@ fn an_outdated_limit_is_rewritten_in_its_unit() {
         "| Top 10 | 2 MiB, in 3 s, 7 times <!-- A B --> | 431 |"
     );
     assert_eq!(with_constants("| N | 5 <!-- A --> |", value), "| N | 2,097,152 <!-- A --> |");
+}
+
+/// The names in backticks, without the brackets of a TOML table.
+fn quoted_names(text: &str) -> BTreeSet<String> {
+    let names = text.split('`').skip(1).step_by(2);
+    names.map(|name| name.trim_matches(['[', ']']).to_owned()).collect()
 }
 
 fn read(path: &str) -> String {
