@@ -137,9 +137,11 @@ const RUNBOOKS: &[(&str, &[u16])] = &[
     ("QuorateNoQuorum", &[1009]),
     ("QuorateSplitBrain", &[1420]),
     ("QuorateRivalHistory", &[1425]),
+    ("QuorateDiverged", &[1182]),
+    ("QuorateNamesSuspended", &[1346]),
     ("QuorateStateDisputed", &[1503]),
     ("QuorateDiskLow", &[1160]),
-    ("QuorateDiskUnusable", &[1161, 1163, 1165]),
+    ("QuorateDiskUnusable", &[1108, 1161, 1163, 1165]),
     ("QuorateRetentionFailing", &[1151, 1152]),
     ("QuorateSnapshotFailing", &[1132]),
     ("QuorateCorruption", &[1131, 1170]),
@@ -161,6 +163,23 @@ const RUNBOOKS: &[(&str, &[u16])] = &[
     ("QuorateLocationIncident", &[1148]),
 ];
 
+/// The sections of other guides that have the remedies for these events.
+const GUIDES: &[(&str, &str, &[u16])] = &[
+    ("States diverge", "recover-from-a-service-panic.md#states-diverge", &[1105, 1106]),
+    ("An entry panics", "recover-from-a-service-panic.md#an-entry-panics", &[1270, 1271, 1272]),
+    ("Truncated entries", "monitor.md#truncated-entries", &[1104, 1122, 1373, 1424]),
+    ("Recover a cluster", "recover.md#find-the-next-command", &[1231, 1422, 1423]),
+    ("Session names", "manage-session-names.md#continue-names-under-a-new-credential", &[1347]),
+];
+
+fn link_to_remedy(code: u16) -> Option<String> {
+    if let Some((alert, _)) = RUNBOOKS.iter().find(|(_, codes)| codes.contains(&code)) {
+        return Some(format!("[{alert}](../how-to/respond-to-alerts.md#{})", alert.to_lowercase()));
+    }
+    let (title, section, _) = GUIDES.iter().find(|(_, _, codes)| codes.contains(&code))?;
+    Some(format!("[{title}](../how-to/{section})"))
+}
+
 #[test]
 fn events_page_is_current() {
     let path = root().join("docs/reference/events.md");
@@ -170,10 +189,8 @@ fn events_page_is_current() {
     expected.push_str("| Code | Name | Severity | Meaning | Action |\n|---|---|---|---|---|\n");
     for info in EventCode::CATALOGUE {
         let (code, name, severity) = (info.code, info.name, info.severity);
-        let action = match RUNBOOKS.iter().find(|(_, codes)| codes.contains(&code.number())) {
-            Some((alert, _)) => {
-                format!("See [{alert}](../how-to/respond-to-alerts.md#{}).", alert.to_lowercase())
-            }
+        let action = match link_to_remedy(code.number()) {
+            Some(link) => format!("See {link}."),
             None if info.action.is_empty() => "None.".to_owned(),
             None => info.action.to_owned(),
         };
