@@ -57,10 +57,12 @@ impl Description {
     ) -> Result<(), String> {
         let status = &running.status;
         if self.service != status.identity.service {
-            let (next, own) = (&self.service, &status.identity.service);
+            let next = &self.service;
+            let own = &status.identity.service;
             return Err(format!("it runs the service {next:?}, but the cluster runs {own:?}"));
         }
-        let (version, (oldest, newest)) = (status.service_version.in_force, self.service_versions);
+        let version = status.service_version.in_force;
+        let (oldest, newest) = self.service_versions;
         if !(oldest..=newest).contains(&version) {
             return Err(format!(
                 "it runs service versions {oldest} to {newest}, but version {version} is in force"
@@ -78,7 +80,8 @@ impl Description {
         }
         for limit in &status.capacities {
             if let Some(room) = self.room.get(&limit.name).filter(|room| **room < limit.limit) {
-                let (name, limit) = (&limit.name, limit.limit);
+                let name = &limit.name;
+                let limit = limit.limit;
                 return Err(format!("it has room for {room}, but the limit {name} is {limit}"));
             }
         }

@@ -52,7 +52,9 @@ impl<'a> Listener<'a> {
         port: TcpListener,
         tls: Option<Arc<ServerConfig>>,
     ) -> io::Result<Self> {
-        let (poll, address, strangers) = (Poll::new()?, port.local_addr()?, WaitingList::new());
+        let poll = Poll::new()?;
+        let address = port.local_addr()?;
+        let strangers = WaitingList::new();
         let mut listener =
             Self { shared, inbox, poll, address, port: None, tls, strangers, last_token: PORT };
         listener.open(port).map(|()| listener)
@@ -69,7 +71,8 @@ impl<'a> Listener<'a> {
     }
 
     pub(super) fn run(mut self, stop: &AtomicBool) {
-        let (shared, mut events) = (self.shared, Events::with_capacity(EVENTS_MAX));
+        let shared = self.shared;
+        let mut events = Events::with_capacity(EVENTS_MAX);
         let (mut read_at, mut read_for, mut problem) =
             (Instant::now(), Weak::<Roster>::new(), None);
         while !stop.load(Relaxed) {
@@ -161,7 +164,8 @@ impl<'a> Listener<'a> {
         match progress {
             Ok(Progress::Waiting | Progress::Probe) => {}
             Ok(Progress::Authenticated(found)) => {
-                let (Stranger { socket, reader, peer }, (link, logon)) = (stranger, *found);
+                let Stranger { socket, reader, peer } = stranger;
+                let (link, logon) = *found;
                 match socket.deregister(self.poll.registry()) {
                     Ok(()) => {
                         self.inbox.send(Mail::Arrival(Box::new(Arrival {

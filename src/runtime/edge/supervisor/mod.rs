@@ -339,7 +339,9 @@ impl Process {
         output.set_nonblocking(true)?;
         poll.registry().register(&mut input, INPUT, Interest::WRITABLE)?;
         poll.registry().register(&mut output, OUTPUT, Interest::READABLE)?;
-        let (waiting, heard, groups) = (Vec::new(), Vec::new(), HashMap::new());
+        let waiting = Vec::new();
+        let heard = Vec::new();
+        let groups = HashMap::new();
         Ok(Self { child, input, output, waiting, heard, groups })
     }
 
