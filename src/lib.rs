@@ -89,7 +89,7 @@
 //! | `http` | yes | `io`, and a node's HTTP server: metrics, health probes, remote administration and the web console. |
 //! | `main` | yes | `http`, `quorate::main` and [`Program`]. A node program needs only this. |
 //! | `cli` | yes | `main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
-//! | `fix` | yes | `http`, and FIX 4.4 sessions with their gateway. |
+//! | `fix` | yes | `http`, and FIX sessions with their gateway. |
 //! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
 //! | `sim` | no | `typed`, and the deterministic simulator: `testing::Simulation` and `quorate simulate`. |
 //!

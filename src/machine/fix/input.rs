@@ -32,6 +32,17 @@ impl Input {
     /// Makes the command for a message, for a test without a gateway. `body` has the fields from
     /// `MsgType` up to the checksum. Returns `None` if it is garbled. The values of `SendingTime`
     /// and the `CompID` fields are not compared, and a Logon enables cancel on disconnect.
+    ///
+    /// A Logon starts a connection under the rules that a new cluster of this release uses. The
+    /// counterparty does not recognise repeats, and silence never ends its connection.
+    #[must_use]
+    pub fn parse(dictionary: &Dictionary, body: &[u8]) -> Option<Self> {
+        // Later levels have changed only the rules of dialled sessions.
+        Self::from_body(dictionary, body).map(Self::at_level_6)
+    }
+
+    /// Like [`Input::parse`], but a Logon starts a connection under the oldest rules that its FIX
+    /// version has.
     #[must_use]
     pub fn from_body(dictionary: &Dictionary, body: &[u8]) -> Option<Self> {
         let received = dictionary.validate(body)?.0;
@@ -75,7 +86,7 @@ impl Input {
         Self { request, ..self }
     }
 
-    /// Makes a command of [`Input::from_body`] come from a gateway that has transmitted nothing.
+    /// Makes a command of [`Input::parse`] come from a gateway that has transmitted nothing.
     /// Otherwise all earlier messages count as transmitted.
     #[must_use]
     pub fn without_transmission(self) -> Self {

@@ -1,6 +1,7 @@
 //! Dictionaries, validation and the codec.
 
 use quorate::Timestamp;
+use quorate::fix::input::Request;
 use quorate::fix::{Decimal, Dictionary, Frame, Input, Outgoing};
 
 use super::peer::frame;
@@ -96,4 +97,14 @@ fn outgoing_values_cannot_add_fields() {
     message.field(60, Timestamp(951_782_401_002_999_999));
     let expected = "35=B|58=a 11=b|95=1|96=||44=-0.005|6=0|38=100|60=20000229-00:00:01.002|";
     assert_eq!(message.as_bytes(), expected.replace('|', "\x01").as_bytes());
+}
+
+#[test]
+fn parsed_logon_has_the_current_rules() {
+    let dictionary = Dictionary::parse(XML).unwrap();
+    let logon = body("A", TIME, "A", 1, LOGON);
+    let current = Input::parse(&dictionary, logon.as_bytes()).unwrap();
+    assert!(matches!(current.request, Request::Start(..)), "{current:?}");
+    let oldest = Input::from_body(&dictionary, logon.as_bytes()).unwrap();
+    assert!(matches!(oldest.request, Request::Logon(..)), "{oldest:?}");
 }
