@@ -3,7 +3,7 @@
 //! A *limit* is replicated: it decides which commands and sessions are refused. A node's *room* is
 //! local: it is how much memory the node has allocated. A limit can rise as far as every member's room.
 
-use super::levels::{Capability, LEVEL_5, LEVEL_6};
+use super::levels::Capability;
 use super::payload::GroupSetting;
 use crate::limits::{
     COMMAND_BYTES_MAX, EVENT_ROOM_MAX, NAME_ROOM_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX,
@@ -111,8 +111,8 @@ impl LimitId {
         match self {
             Self::NAMES => Capability::OwnedNames.level(),
             Self::EVENTS => Capability::LargeEventQueue.level(),
-            Self::TIMERS => LEVEL_6,
-            _ => LEVEL_5,
+            Self::TIMERS => Capability::RaisedTimerLimit.level(),
+            _ => Capability::RaisedLimits.level(),
         }
     }
 

@@ -1,59 +1,52 @@
 //! The cluster feature levels: what each adds, and the log entries that switch to them.
 //!
-//! | Level | First release | Used once |
-//! |---|---|---|
-//! | 1 | 0.1.1 | a logged member list has a DNS name |
-//! | 2 | 0.1.1 | the service version is raised, or a new command of a built-in service is applied |
-//! | 3 | 0.1.1 | the leader has appended the switch |
-//! | 4 | 0.1.2 | the leader has appended the switch |
-//! | 5 | 0.1.3 | an operator has finalized the upgrade |
-//! | 6 | 0.1.4 | an operator has finalized the upgrade |
-//! | 7 | 0.1.5 | an operator has finalized the upgrade |
-//! | 8 | 0.1.6 | an operator has finalized the upgrade |
-//!
+//! Code asks `Capability` whether a feature is available. A numbered constant is for code about a
+//! level as a whole, such as its marker file or the version of its state image.
 //! `control::cluster::feature_level` decides when a cluster switches.
 
 use zerocopy::FromBytes;
 
+#[doc(hidden)]
+pub use super::capability::Capability;
 use super::output::SETTING_FEATURE_LEVEL;
 use super::payload::{GroupSetting, TermStart};
 use super::{FrameHeader, Kind};
 
 /// DNS names in the member list.
-pub const NAMES_LEVEL: u64 = 1;
+pub const NAMES_LEVEL: u64 = Capability::DnsNames.level();
 /// Service versions, skipped entries, and new commands of the built-in services.
-pub const SERVICE_LEVEL: u64 = 2;
+pub const SERVICE_LEVEL: u64 = Capability::ServiceVersions.level();
 
 /// Output streams. This is the first level to which a log entry switches.
-pub const OUTPUT_LEVEL: u64 = 3;
+pub const OUTPUT_LEVEL: u64 = Capability::OutputStreams.level();
 /// Client identities.
-pub const IDENTITIES_LEVEL: u64 = 3;
+pub const IDENTITIES_LEVEL: u64 = Capability::Identities.level();
 /// Encrypted datagrams.
-pub const ENCRYPTION_LEVEL: u64 = 3;
+pub const ENCRYPTION_LEVEL: u64 = Capability::Encryption.level();
 /// The settings of an edge's modules.
-pub const MODULE_SETTINGS_LEVEL: u64 = 3;
+pub const MODULE_SETTINGS_LEVEL: u64 = Capability::ModuleSettings.level();
 /// The message with which a follower limits its snapshot backlog.
-pub const BACKLOG_LIMIT_LEVEL: u64 = 3;
+pub const BACKLOG_LIMIT_LEVEL: u64 = Capability::BacklogLimit.level();
 
 /// All log records and messages that release 0.1.1 lacks.
 pub const LEVEL_4: u64 = 4;
 /// Several commands in one frame.
-pub const RUNS_LEVEL: u64 = LEVEL_4;
+pub const RUNS_LEVEL: u64 = Capability::Runs.level();
 /// Many sessions on one client channel.
-pub const GATEWAY_LEVEL: u64 = LEVEL_4;
+pub const GATEWAY_LEVEL: u64 = Capability::Gateways.level();
 /// Active and standby sites.
-pub const SITES_LEVEL: u64 = LEVEL_4;
+pub const SITES_LEVEL: u64 = Capability::Sites.level();
 /// The schema of a typed service in the log.
-pub const SCHEMA_LEVEL: u64 = LEVEL_4;
+pub const SCHEMA_LEVEL: u64 = Capability::Schemas.level();
 /// Recycled segment files.
-pub const RECYCLING_LEVEL: u64 = LEVEL_4;
+pub const RECYCLING_LEVEL: u64 = Capability::Recycling.level();
 /// Filling holes in output streams from another member.
-pub const OUTPUT_FETCH_LEVEL: u64 = LEVEL_4;
+pub const OUTPUT_FETCH_LEVEL: u64 = Capability::OutputFetch.level();
 
 /// All log records and messages that release 0.1.2 lacks.
 pub const LEVEL_5: u64 = 5;
 /// Commands of several sessions in one frame.
-pub const MIXED_RUNS_LEVEL: u64 = LEVEL_5;
+pub const MIXED_RUNS_LEVEL: u64 = Capability::MixedRuns.level();
 
 /// All log records and messages that release 0.1.3 lacks.
 pub const LEVEL_6: u64 = 6;
@@ -63,56 +56,6 @@ pub const LEVEL_7: u64 = 7;
 
 /// All log records and messages that release 0.1.5 lacks. A new cluster starts at this level.
 pub const LEVEL_8: u64 = 8;
-
-/// A feature that a cluster may use only from some level on.
-#[doc(hidden)]
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Capability {
-    /// Session names have owners, and operators can keep or end them.
-    OwnedNames,
-    /// The queue of service events is larger, and `events_max` can be raised.
-    LargeEventQueue,
-    /// A leader answers a hello that waits behind a backlog.
-    OverloadNotice,
-    /// A command can have a deadline, and the log records its expiry.
-    Deadlines,
-    /// Stored facts decide which of two histories continues.
-    HistoryFacts,
-    /// A data directory keeps superseded snapshots in a folder that older releases refuse.
-    SnapshotHistory,
-    /// The member list marks the always-slave node that breaks ties.
-    MarkedTieBreaker,
-    /// A dialled FIX session has declared cancel types, and its kill switch needs evidence.
-    DialledEvidence,
-    /// A location records its reloads, and its edge reports its code.
-    EdgeReports,
-}
-
-impl Capability {
-    /// The lowest feature level that has the capability.
-    #[must_use]
-    #[inline]
-    pub const fn level(self) -> u64 {
-        match self {
-            Self::OwnedNames
-            | Self::LargeEventQueue
-            | Self::OverloadNotice
-            | Self::Deadlines
-            | Self::HistoryFacts
-            | Self::SnapshotHistory
-            | Self::DialledEvidence
-            | Self::EdgeReports
-            | Self::MarkedTieBreaker => LEVEL_8,
-        }
-    }
-
-    /// Whether a cluster at this feature level may use the capability.
-    #[must_use]
-    #[inline]
-    pub const fn is_enabled_at(self, level: u64) -> bool {
-        level >= self.level()
-    }
-}
 
 /// The highest level to which a leader switches without an operator.
 pub const AUTOMATIC_LEVEL: u64 = LEVEL_4;

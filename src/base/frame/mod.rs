@@ -10,6 +10,7 @@
 //! Little-endian. Frames are 32-byte aligned, the bytes between the payload's end and the next frame are zero, and no frame
 //! crosses a segment: a padding frame fills the rest.
 
+mod capability;
 pub mod capacity;
 pub mod check;
 pub mod collected;

@@ -5,7 +5,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::Controller;
 use crate::membership::changes::MembershipChange;
 use crate::membership::tie_breakers::{Heard, Promotion, Votes};
-use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::types::{Nanos, NodeId};
 
@@ -20,7 +20,8 @@ impl Controller {
     }
 
     pub(super) fn adjust_tie_breakers(&mut self, now: Nanos) {
-        if self.levels.in_use() < LEVEL_7 || self.is_switching_sites() {
+        if !Capability::TieBreakers.is_enabled_at(self.levels.in_use()) || self.is_switching_sites()
+        {
             return;
         }
         let Some(adjustment) = self.votes().next_change() else { return };
@@ -31,7 +32,9 @@ impl Controller {
     #[must_use]
     pub fn promotion(&self, request: &MembershipChange) -> Promotion {
         match *request {
-            MembershipChange::Promote { node, .. } if self.levels.in_use() >= LEVEL_7 => {
+            MembershipChange::Promote { node, .. }
+                if Capability::TieBreakers.is_enabled_at(self.levels.in_use()) =>
+            {
                 self.votes().promotion(node)
             }
             _ => Promotion::Ordinary,

@@ -18,7 +18,7 @@ use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
 use super::schema::TypeRules;
-use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::{Capability, LEVEL_5};
 use quorate_base::limits::{EVENT_BYTES_MAX, EVENTS_DEFAULT, EVENTS_MAX, RAISED_EVENTS_MAX};
 use quorate_base::link::EventKey;
 use quorate_base::types::{GroupId, SessionId};
@@ -187,10 +187,10 @@ impl Outbox {
         self.room = self.room.max(room);
     }
     fn takes_results(&self) -> bool {
-        self.level >= LEVEL_6
+        Capability::Calls.is_enabled_at(self.level)
     }
     fn can_hold(&self) -> bool {
-        self.level >= LEVEL_7
+        Capability::HeldCalls.is_enabled_at(self.level)
     }
     pub(crate) fn set_origin(&mut self, origin: u64) {
         self.origin = origin;

@@ -801,7 +801,7 @@ impl<S: Service> State<S> {
         if version >= VERSION_WITH_LIMITS {
             self.limits.snapshot(writer, self.feature_level)?;
         }
-        if self.feature_level >= LEVEL_8 {
+        if Capability::FoundingLevel.is_enabled_at(self.feature_level) {
             write_words(writer, &[self.founding_level])?;
         }
         self.sessions.snapshot(writer)?;
@@ -912,8 +912,11 @@ impl<S: Service> State<S> {
             PerLimit::default()
         };
         self.restore_limits(raised, checks_build)?;
-        [self.founding_level] =
-            if self.feature_level >= LEVEL_8 { read_words(reader)? } else { [0] };
+        [self.founding_level] = if Capability::FoundingLevel.is_enabled_at(self.feature_level) {
+            read_words(reader)?
+        } else {
+            [0]
+        };
         require(self.founding_level <= self.feature_level, "founding level", self.founding_level)?;
         self.sessions.use_level(self.feature_level, &mut self.scratch);
         self.sessions.restore(reader)?;
@@ -1064,7 +1067,9 @@ impl<S: Service> State<S> {
     fn raise_level(&mut self, level: u64, generation: Generation) {
         let before = self.feature_level;
         self.feature_level = before.max(switched_level(level));
-        if self.sequence == Sequence(1) && self.feature_level >= LEVEL_8 {
+        if self.sequence == Sequence(1)
+            && Capability::FoundingLevel.is_enabled_at(self.feature_level)
+        {
             self.founding_level = self.feature_level;
         }
         self.select_limits_of_effects();

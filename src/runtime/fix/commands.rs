@@ -312,7 +312,11 @@ impl Commands {
 
 /// The last feature level that has changed the rules for this kind of session.
 fn newest_level(link: &Link) -> u64 {
-    if link.party.is_dialled() { Capability::DialledEvidence.level() } else { LEVEL_6 }
+    if link.party.is_dialled() {
+        Capability::DialledEvidence.level()
+    } else {
+        Capability::FixDelivery.level()
+    }
 }
 
 fn cause(link: &Link, answer: &Answer<'_>) -> String {

@@ -20,6 +20,7 @@ mod repo;
 mod stream_world;
 
 mod book_q1;
+mod capabilities;
 mod channel_garbage;
 mod cli_config;
 mod client_lanes;

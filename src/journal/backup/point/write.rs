@@ -17,7 +17,7 @@ use crate::state::replay_hashes::HASHES_NAME;
 use crate::state::service_name;
 use crate::storage::{Disk, DurableFile, segment_name, small_file};
 use quorate_base::frame::identities::{Change, ChangeRecord};
-use quorate_base::frame::levels::{BACKUP_MARKERS, LEVEL_8};
+use quorate_base::frame::levels::{BACKUP_MARKERS, Capability};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::skip::Resolution;
 use quorate_base::frame::{FrameHeader, Kind, Predecessor, crc, span};
@@ -134,7 +134,8 @@ impl<T: Disk> Tail<'_, T> {
     /// Appends a copy of a revocation, in the form that every release at `level` understands.
     fn append_revocation(&mut self, payload: &[u8], level: u64) -> io::Result<()> {
         let (change, by) = Change::read(payload).ok_or(io::ErrorKind::InvalidData)?;
-        let holds_names = level >= LEVEL_8 && ChangeRecord::holds_names(payload);
+        let holds_names =
+            Capability::OwnedNames.is_enabled_at(level) && ChangeRecord::holds_names(payload);
         let record = change.record().with_held_names(holds_names);
         self.append_entry(Kind::GroupSetting, &[record.as_bytes(), by].concat())
     }

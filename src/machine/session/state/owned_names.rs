@@ -11,7 +11,7 @@ use crate::service::Service;
 use crate::session::names::{ExpiryRule, Name, NameOwner, NameRefusal, NameRow, NameSummary};
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::identities::Change;
-use quorate_base::frame::levels::{Capability, LEVEL_7};
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::types::SessionId;
@@ -40,7 +40,7 @@ impl<S: Service> State<S> {
     /// Applies the switch from the feature level `before`. The cluster keeps its behaviour after an expiry.
     pub(super) fn start_owned_names(&mut self, before: u64) {
         let is_new_cluster = self.sequence.0 <= 1;
-        let value = if is_new_cluster || before >= LEVEL_7 {
+        let value = if is_new_cluster || Capability::KeptNames.is_enabled_at(before) {
             ExpiredNames::Keep
         } else {
             ExpiredNames::Forget
