@@ -78,7 +78,7 @@ struct SegmentRanges {
 static SEGMENTS: SegmentRanges =
     SegmentRanges { inside: AtomicU64::new(0), outside: AtomicU64::new(0) };
 
-impl Watch for Spy {
+impl Watch<BuiltIn> for Spy {
     fn command(&mut self, context: &Context<'_>, command: &[u8]) {
         // Timers and events are the engine's, so the service need not know: what they take is taken on the core.
         if context.client_sequence.0.is_multiple_of(16) {

@@ -395,7 +395,7 @@ fn replace_ignored_member(release: &Release, group: &mut Group) {
     };
     move_aside(group, "lost");
     group.start_node_as(2, release.quorate(), &[]);
-    location::eventually("the advice", || {
+    group::polling::eventually("the advice", || {
         let told = group.told(0);
         told.contains("move its data directory aside").then_some(()).ok_or(told)
     });
@@ -468,7 +468,7 @@ fn finalize(release: &Release, group: &mut Group, load: &Load, new_session: u64)
     assert_eq!(status["state"], "not_finalized", "{status}");
     assert_eq!(status["packs_runs"], release.feature_level >= UNFINALIZED_LEVEL, "{status}");
     load.advance(group, 20);
-    location::eventually("the release's client to be listed", || {
+    group::polling::eventually("the release's client to be listed", || {
         let status = upgrade_status(group, 0);
         let clients = status["old_clients"].as_array().unwrap();
         // From release 0.1.3 on, a leader cannot tell clients apart, and need not.
@@ -705,7 +705,7 @@ fn older_edge_is_listed_reported_and_blocks_finalizing() {
     assert_eq!(site.group.events_with(0, "Q-1381"), 1);
 
     site.start_edge(quorate());
-    location::eventually("the new edge", || {
+    group::polling::eventually("the new edge", || {
         let edge = &upgrade_status(&site.group, 0)["edges"][0];
         (edge["older"] == false && edge["release"].is_string())
             .then_some(())
@@ -746,7 +746,7 @@ fn older_edge_is_reported_only_by_a_leader_that_packs() {
     assert_eq!(site.group.events_with(0, "Q-1381"), 0, "the leader does not pack");
 
     site.kill_edge();
-    location::eventually("finalizing", || {
+    group::polling::eventually("finalizing", || {
         let output = site.group.run(0, "upgrade finalize", &[]);
         output.status.success().then_some(()).ok_or_else(|| err(&output))
     });
@@ -796,7 +796,7 @@ fn edges_and_nodes_of_f03a5c2_work_with_those_of_this_build() {
     site.start_node(0, quorate());
     site.wait_for_leader();
     site.node = 0;
-    location::eventually("the new node to lead", || {
+    group::polling::eventually("the new node to lead", || {
         let output = site.group.run(0, "transfer", &["--to", "0"]);
         let leads = site.group.status(0).is_some_and(|status| status["role"] == "leader");
         if leads { Ok(()) } else { Err(err(&output)) }

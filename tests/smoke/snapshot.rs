@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::{LASTING_SESSIONS, start};
-use crate::group::{Caller, Group, PATIENCE, SMALL, err, numbered, out};
+use crate::group::polling::every_ms;
+use crate::group::{Caller, Group, SMALL, err, numbered, out};
 use serde_json::Value;
 
 /// `quorate snapshot` of a node.
@@ -26,15 +27,13 @@ fn files(group: &Group, node: usize) -> Vec<PathBuf> {
 
 /// Waits until a node has `count` snapshots, or the newest satisfies `good`.
 fn wait_for(group: &Group, node: usize, good: impl Fn(&[PathBuf]) -> bool) -> Vec<PathBuf> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(20).get(|| {
         let files = files(group, node);
         if good(&files) {
-            return files;
+            return Ok(files);
         }
-        assert!(Instant::now() < deadline, "{files:?}\n{}", group.events(node));
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        Err(format!("{files:?}\n{}", group.events(node)))
+    })
 }
 
 #[test]

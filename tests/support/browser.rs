@@ -5,14 +5,13 @@ use std::net::TcpStream;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::group::polling::eventually;
 use crate::group::{Folder, PATIENCE};
 use crate::programs::installed;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The key of an element reference, fixed by the `WebDriver` standard.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
@@ -101,7 +100,7 @@ impl Browser {
         driver.env("TMPDIR", profile.path()).stdout(Stdio::null()).process_group(0);
         let driver = driver.spawn().unwrap();
         let mut browser = Self { driver, address, session: String::new(), profile };
-        poll("chromedriver listens", || {
+        eventually("chromedriver listens", || {
             TcpStream::connect(&browser.address).map_err(|error| error.to_string())
         });
         let mut flags = FLAGS.to_vec();
@@ -133,7 +132,7 @@ impl Browser {
 
     /// Sends a `WebDriver` command to the element that a CSS selector finds, once the element accepts it.
     fn on_element(&self, selector: &str, command: &str, body: &Value) {
-        poll(selector, || {
+        eventually(selector, || {
             let found = self.post("/element", &json!({"using": "css selector", "value": selector}));
             let id =
                 found.map_err(|error| format!("{error}\n{}", self.text("body")))?[ELEMENT].take();
@@ -158,7 +157,7 @@ impl Browser {
 
     /// Waits until an element shows `wanted`.
     pub(crate) fn wait_for(&self, selector: &str, wanted: &str) {
-        poll(&format!("{selector} shows {wanted:?}"), || {
+        eventually(&format!("{selector} shows {wanted:?}"), || {
             if self.text(selector).contains(wanted) { Ok(()) } else { Err(self.text("body")) }
         });
     }
@@ -176,17 +175,5 @@ impl Drop for Browser {
         let group = format!("-{}", self.driver.id());
         let _ = Command::new("kill").args(["-KILL", "--", &group]).status();
         let _ = self.driver.wait();
-    }
-}
-
-/// Repeats `attempt` until it succeeds.
-pub(crate) fn poll<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(why) => assert!(Instant::now() < deadline, "waiting until {what}: {why}"),
-        }
-        std::thread::sleep(POLL_INTERVAL);
     }
 }

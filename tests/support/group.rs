@@ -2,6 +2,8 @@
 //! killed and removed when the test ends, also after a failure.
 #![allow(dead_code)] // each test program uses a part of it
 
+#[path = "polling.rs"]
+pub(crate) mod polling;
 #[path = "ports.rs"]
 pub(crate) mod ports;
 
@@ -25,6 +27,7 @@ use quorate::types::{ClientSequence, Nanos, Sequence, SessionId};
 use serde_json::Value;
 use zerocopy::FromBytes;
 
+use self::polling::every_ms;
 use self::ports::Ports;
 
 /// How long anything may take before the test fails: the host may be busy.
@@ -346,6 +349,20 @@ impl Group {
             self.wait_until("it answers", |_| true);
         }
         self.flush_events(node);
+    }
+
+    /// Waits for a condition. A failure shows what the nodes have printed.
+    #[track_caller]
+    pub(crate) fn wait(&self, what: &str, mut holds: impl FnMut() -> bool) {
+        if every_ms(5).retry(|| holds().then_some(()).ok_or(())).is_err() {
+            let printed: String = (0..self.nodes.len()).map(|node| self.told(node)).collect();
+            panic!("timed out: {what}\n{printed}");
+        }
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_for_text(&self, node: usize, text: &str) {
+        self.wait(&format!("node {node} prints {text:?}"), || self.told(node).contains(text));
     }
 
     /// Kills a node with SIGKILL.

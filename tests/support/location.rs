@@ -6,11 +6,11 @@ use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::group::{Group, PATIENCE, SMALL, err, leads, out, quorate};
+use crate::group::polling::eventually;
+use crate::group::{Group, SMALL, err, leads, out, quorate};
 
 const MODULE: &str = r#"
 update=none
@@ -34,18 +34,6 @@ while read -r number method text; do
   esac
 done
 "#;
-
-/// Polls until `probe` returns `Ok`. Its error describes what it saw instead.
-pub(crate) fn eventually<T>(what: &str, mut probe: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match probe() {
-            Ok(found) => return found,
-            Err(seen) => assert!(Instant::now() < deadline, "waiting for {what}: {seen}"),
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
 
 pub(crate) struct Location {
     pub(crate) group: Group,

@@ -1,13 +1,25 @@
-//! A service with somebody looking over its shoulder: what it does is its own, what is seen of it is the watcher's.
+//! A service with hooks, through which a test observes it or plants a fault.
+#![allow(dead_code)] // each test program uses a part of it
 
+use std::borrow::Cow;
 use std::io::{self, Read, Write};
 
 use quorate::service::{CloseReason, Context, Rejection, Reply, Service};
 
-/// Looks on.
-pub(crate) trait Watch: Send {
+/// The hooks around a service of type `S`.
+pub(crate) trait Watch<S>: Send {
     /// A command is about to be applied.
-    fn command(&mut self, context: &Context<'_>, command: &[u8]);
+    fn command(&mut self, _context: &Context<'_>, _command: &[u8]) {}
+    /// The command that the service gets.
+    fn rewrite(command: &[u8]) -> Cow<'_, [u8]> {
+        command.into()
+    }
+    /// A query is about to be answered.
+    fn query(&self, _request: &[u8]) {}
+    /// A snapshot is about to be written. An error fails it.
+    fn snapshot(&self, _service: &S) -> io::Result<()> {
+        Ok(())
+    }
     /// Turned into the service's state hash: 0 leaves it as it is.
     fn twist(&self) -> u64 {
         0
@@ -15,13 +27,13 @@ pub(crate) trait Watch: Send {
 }
 
 /// The service and its watcher.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Watched<S, W> {
     pub(crate) service: S,
     pub(crate) watch: W,
 }
 
-impl<S: Service, W: Watch> Service for Watched<S, W> {
+impl<S: Service, W: Watch<S>> Service for Watched<S, W> {
     fn name(&self) -> &'static str {
         self.service.name()
     }
@@ -41,9 +53,10 @@ impl<S: Service, W: Watch> Service for Watched<S, W> {
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
         self.watch.command(context, command);
-        self.service.apply(context, command, reply)
+        self.service.apply(context, &W::rewrite(command), reply)
     }
     fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
+        self.watch.query(request);
         self.service.query(request, reply)
     }
     fn session_opened(&mut self, context: &Context<'_>) {
@@ -56,6 +69,7 @@ impl<S: Service, W: Watch> Service for Watched<S, W> {
         self.service.timer(context, id)
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        self.watch.snapshot(&self.service)?;
         self.service.snapshot(writer)
     }
     fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
@@ -63,5 +77,33 @@ impl<S: Service, W: Watch> Service for Watched<S, W> {
     }
     fn state_hash(&self) -> u64 {
         self.service.state_hash() ^ self.watch.twist()
+    }
+}
+
+/// Accepts every command and query, and keeps nothing.
+#[derive(Clone, Default)]
+pub(crate) struct Stateless;
+
+impl Service for Stateless {
+    fn name(&self) -> &'static str {
+        "stateless"
+    }
+    fn begin(&mut self) {}
+    fn keep(&mut self) {}
+    fn roll_back(&mut self) {}
+    fn apply(&mut self, _: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        Ok(())
+    }
+    fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        Ok(())
+    }
+    fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
+        Ok(())
+    }
+    fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
+        Ok(())
+    }
+    fn state_hash(&self) -> u64 {
+        0
     }
 }

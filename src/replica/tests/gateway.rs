@@ -30,10 +30,7 @@ impl Rig {
         let end = self.world.now.plus(5 * Nanos::SECOND);
         while !done(self) {
             assert!(self.world.now < end, "{} replies", self.replies.len());
-            for _ in 0..self.steps_per_poll {
-                self.world.now = self.world.now.plus(200 * Nanos::MICROSECOND);
-                self.world.run(1, |_| false);
-            }
+            self.world.run_paced(self.steps_per_poll, 200);
             self.gateway.poll(self.world.now, |key, event| match event {
                 SessionEvent::Answer(answer) => {
                     assert_eq!(answer.outcome, Outcome::Applied);

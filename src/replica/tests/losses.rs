@@ -1,20 +1,15 @@
 //! What an idle client learns about its acknowledged commands when the leader changes.
 
 use super::clients::network;
+use super::rig::Library;
 use super::runs::{client_settings, world};
 use super::{Faults, Node, TestNetwork, World, leadership, settings};
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::link::ControlToCore;
 use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
 use quorate_client::{
-    Client, ClientSettings, ClientState, CommandRange, Gateway, SessionEvent, SessionKey,
-    SessionOptions,
+    Client, ClientSettings, ClientState, CommandRange, Gateway, SessionEvent, SessionOptions,
 };
-
-enum Library {
-    Own(Box<Client<TestNetwork>>),
-    Gateway(Box<Gateway<TestNetwork>>, SessionKey),
-}
 
 struct Rig {
     world: World,
@@ -41,8 +36,7 @@ impl Rig {
     }
 
     fn step(&mut self) {
-        self.world.now = self.world.now.plus(500 * Nanos::MICROSECOND);
-        self.world.run(1, |_| false);
+        self.world.run_paced(1, 500);
         let report = |what, range: CommandRange| (what, range.first.0, range.last.0);
         match &mut self.library {
             Library::Own(client) => {
@@ -72,11 +66,7 @@ impl Rig {
 
     /// `None` once the session has ended.
     fn state(&self) -> Option<ClientState> {
-        let state = match &self.library {
-            Library::Own(client) => client.state(),
-            Library::Gateway(gateway, key) => gateway.state(*key)?,
-        };
-        (!matches!(state, ClientState::Closed(_))).then_some(state)
+        self.library.state().filter(|state| !matches!(state, ClientState::Closed(_)))
     }
 
     fn is_open_at(&self, leader: Leadership) -> bool {
@@ -89,11 +79,7 @@ impl Rig {
 
     fn send(&mut self) {
         self.until(|rig| rig.state() == Some(ClientState::Open));
-        match &mut self.library {
-            Library::Own(client) => client.send(b"order"),
-            Library::Gateway(gateway, key) => gateway.send(*key, b"order"),
-        }
-        .unwrap();
+        self.library.send(b"order");
     }
 
     fn execute(&mut self, count: usize) {

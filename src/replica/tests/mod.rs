@@ -17,6 +17,7 @@ mod order;
 mod overload;
 mod path_mtu;
 mod release;
+mod rig;
 mod roles;
 mod runs;
 mod stages;

@@ -25,10 +25,7 @@ impl Rig {
     }
 
     fn run_nodes(&mut self) {
-        for _ in 0..20 {
-            self.world.now = self.world.now.plus(100 * Nanos::MICROSECOND);
-            self.world.run(1, |_| false);
-        }
+        self.world.run_paced(20, 100);
     }
 
     /// The nodes commit faster than the gateway hears from them, as if it were far away. Meanwhile

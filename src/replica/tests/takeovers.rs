@@ -5,6 +5,7 @@ mod deadlines;
 use zerocopy::FromBytes;
 
 use super::clients::network;
+use super::rig::Library;
 use super::runs::{LOSSY, client_settings, world};
 use super::{Faults, TestNetwork, World, address};
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
@@ -12,7 +13,7 @@ use quorate_base::link::ControlToCore;
 use quorate_base::types::{ClientSequence, Nanos};
 use quorate_client::{
     Answer, Client, ClientSettings, ClientState, CloseCause, Gateway, Obstacle, Outcome,
-    SessionEvent, SessionKey, SessionOptions, SessionTicket, Takeover,
+    SessionEvent, SessionOptions, SessionTicket, Takeover,
 };
 use quorate_machine::service::Rejection;
 use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, RefuseBody};
@@ -34,11 +35,6 @@ enum Start {
     Open,
     Resume(SessionTicket),
     TakeOver(SessionTicket),
-}
-
-enum Library {
-    Own(Box<Client<TestNetwork>>),
-    Gateway(Box<Gateway<TestNetwork>>, SessionKey),
 }
 
 struct User {
@@ -70,18 +66,11 @@ impl User {
     }
 
     fn state(&self) -> ClientState {
-        match &self.library {
-            Library::Own(client) => client.state(),
-            Library::Gateway(gateway, key) => gateway.state(*key).unwrap_or(LOST),
-        }
+        self.library.state().unwrap_or(LOST)
     }
 
     fn send(&mut self, command: &[u8]) -> ClientSequence {
-        match &mut self.library {
-            Library::Own(client) => client.send(command),
-            Library::Gateway(gateway, key) => gateway.send(*key, command),
-        }
-        .unwrap()
+        self.library.send(command)
     }
 
     fn send_batch(&mut self, commands: &[&[u8]]) {
@@ -169,8 +158,7 @@ impl Rig {
     }
 
     fn step(&mut self) {
-        self.world.now = self.world.now.plus(500 * Nanos::MICROSECOND);
-        self.world.run(1, |_| false);
+        self.world.run_paced(1, 500);
         for (number, user) in (1000..).zip(&mut self.users).filter(|(_, user)| !user.paused) {
             if user.is_old {
                 erase_level_5(&self.world, number);

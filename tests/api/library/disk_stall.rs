@@ -6,7 +6,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::Engine;
 use quorate::client::Outcome;
@@ -22,8 +22,8 @@ use quorate::runtime::{Ended, NodeError};
 use quorate::service::{Role, Sequencer, Service};
 use quorate::types::GroupId;
 
-/// Long enough for a machine that does much else.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::PATIENCE;
+use crate::polling::wait;
 
 /// A storage in memory whose writes and syncs wait while it stands still.
 #[derive(Clone, Default)]
@@ -185,14 +185,6 @@ impl Group {
     }
 }
 
-fn wait_until(what: &str, mut is: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
-
 /// Waits for an event of this code.
 fn wait_told(node: &Node, code: u16) -> Event {
     let events = node.events();
@@ -210,9 +202,7 @@ fn setting_disk_stall_ms() {
     let ask = |node: &Node| node.execute(b"a command", PATIENCE).unwrap().sequence;
     let mut last = ask(&group.nodes[0]);
     // A node that has not yet stored its term would block on the disk before it can report anything.
-    wait_until("all follow", || {
-        group.nodes.iter().all(|node| node.status().applied_sequence >= last)
-    });
+    wait("all follow", || group.nodes.iter().all(|node| node.status().applied_sequence >= last));
     let leader = group.leader().unwrap();
     let other = (leader + 1) % 3;
     // A follower's disk stands still: nobody waits for it.
@@ -237,7 +227,7 @@ fn setting_disk_stall_ms() {
     group.disks[leader].stands_still.store(false, Ordering::Release);
     wait_told(&group.nodes[leader], 1164);
     let sequence = ask(&group.nodes[leader]);
-    wait_until("all hold the same", || {
+    wait("all hold the same", || {
         group.nodes.iter().all(|node| node.status().applied_sequence >= sequence)
     });
     group.stop();
@@ -255,7 +245,7 @@ fn a_sync_that_fails_is_final_and_the_client_that_waits_is_told_at_once() {
     disk.fail_syncs("0000000000000000.qlog");
     assert!(client.client.send(b"what the disk does not take").is_ok());
     let mut answer = None;
-    wait_until("it is answered", || {
+    wait("it is answered", || {
         client.poll(|told| answer = Some((told.outcome, told.sequence)));
         answer.is_some()
     });
@@ -263,7 +253,7 @@ fn a_sync_that_fails_is_final_and_the_client_that_waits_is_told_at_once() {
     assert!(outcome == Outcome::Applied && sequence > first, "by the next leader: {outcome:?}");
     assert!(client.client.counters().lanes > lanes);
     wait_told(&group.nodes[leader], 1107);
-    wait_until("the node has ended", || group.nodes[leader].is_ended());
+    wait("the node has ended", || group.nodes[leader].is_ended());
     let failed = group.nodes.remove(leader);
     assert_eq!(failed.stop(), Ended::Halted);
     client.close(1_000_000_000);
@@ -296,7 +286,7 @@ fn setting_disk_full_bytes() {
     disk.set_space(Some(left));
     // A segment would fit, and take of what is to be left free: it is not made.
     let (events, mut is_full) = (group.nodes[0].events(), false);
-    wait_until("the log comes to its end", || {
+    wait("the log comes to its end", || {
         // A timeout alone may be a pause of the host.
         let failed = group.nodes[0].execute(&[7; 16_000], Duration::from_millis(500)).is_err();
         is_full = is_full || events.try_iter().any(|event| event.code() == 1161);

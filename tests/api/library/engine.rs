@@ -27,10 +27,11 @@ use quorate::service::hash::Fingerprint;
 use quorate::service::{CloseReason, Context, Rejection, Reply, Role, Service};
 use quorate::types::{GroupId, Nanos, NodeId};
 
+use crate::PATIENCE;
+use crate::polling::wait;
 use crate::ports::Ports;
+use crate::watched::{Stateless, Watch, Watched};
 
-/// Long enough for a machine that does much else.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Names the folder to a child process that embeds an engine.
 const CHILD_VARIABLE: &str = "TEST_ENGINE_CHILD";
 /// A command of 0 is rejected with this.
@@ -166,15 +167,6 @@ fn total(engine: &Engine) -> u64 {
 
 fn word(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(bytes[..8].try_into().unwrap())
-}
-
-/// Waits for something that happens on other threads.
-fn wait(what: &str, mut happened: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !happened() {
-        assert!(Instant::now() < deadline, "{what}: not in time");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 #[test]
@@ -636,32 +628,11 @@ fn data_directory_stays_locked_until_the_core_has_ended() {
         }
     }
 
-    impl Service for Large {
-        fn name(&self) -> &'static str {
-            "large"
-        }
-        fn begin(&mut self) {}
-        fn keep(&mut self) {}
-        fn roll_back(&mut self) {}
-        fn apply(&mut self, _: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
-            Ok(())
-        }
-        fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
-            Ok(())
-        }
-        fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
-            Ok(())
-        }
-        fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
-            Ok(())
-        }
-        fn state_hash(&self) -> u64 {
-            0
-        }
-    }
+    impl Watch<Stateless> for Large {}
 
     let (folder, large) = (Folder::new(), Large::default());
-    let engine = folder.builder().open(large.clone()).unwrap();
+    let engine =
+        folder.builder().open(Watched { service: Stateless, watch: large.clone() }).unwrap();
     let lock = fs::File::open(engine.settings().node.data_dir.join("lock")).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| drop(engine));

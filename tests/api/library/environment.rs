@@ -13,8 +13,7 @@ use quorate::runtime::{Ended, EngineBuilder, EngineError, NodeError, UdpClient};
 use quorate::service::Sequencer;
 use quorate::types::{GroupId, Nanos};
 
-/// Long enough for a machine that does much else.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::PATIENCE;
 
 /// Small segments: many of them are entered and retired.
 fn small<E>(builder: EngineBuilder<E>) -> EngineBuilder<E> {

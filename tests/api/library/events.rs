@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crossbeam_channel::Receiver;
 use quorate::Engine;
@@ -16,7 +16,8 @@ use quorate::link::{Layout, SharedWords};
 use quorate::service::Echo;
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::PATIENCE;
+
 const SEGMENT_BYTES: u64 = 131_072;
 
 fn root() -> &'static Path {

@@ -1,39 +1,22 @@
 //! A node whose service cannot write snapshots.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use quorate::{Context, Engine, Rejection, Reply, Service};
+use quorate::Engine;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::PATIENCE;
+use crate::watched::{Stateless, Watch, Watched};
 
-/// Has no state, and fails its snapshots while the flag is set.
+/// Fails snapshots while the flag is set.
 #[derive(Clone)]
 struct Unwritable(Arc<AtomicBool>);
 
-impl Service for Unwritable {
-    fn name(&self) -> &'static str {
-        "unwritable"
-    }
-    fn begin(&mut self) {}
-    fn keep(&mut self) {}
-    fn roll_back(&mut self) {}
-    fn apply(&mut self, _: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
-        Ok(())
-    }
-    fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
-        Ok(())
-    }
-    fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
+impl Watch<Stateless> for Unwritable {
+    fn snapshot(&self, _: &Stateless) -> io::Result<()> {
         if self.0.load(Relaxed) { Err(io::Error::other("no encoding")) } else { Ok(()) }
-    }
-    fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
-        Ok(())
-    }
-    fn state_hash(&self) -> u64 {
-        0
     }
 }
 
@@ -41,7 +24,9 @@ impl Service for Unwritable {
 fn node_is_not_ready_while_its_snapshots_keep_failing() {
     let (folder, fails) = (tempfile::tempdir().unwrap(), Arc::new(AtomicBool::new(false)));
     let builder = Engine::builder(folder.path()).set("threads.idle", "park");
-    let engine = builder.open(Unwritable(Arc::clone(&fails))).unwrap();
+    let engine = builder
+        .open(Watched { service: Stateless, watch: Unwritable(Arc::clone(&fails)) })
+        .unwrap();
     engine.execute(b"one", PATIENCE).unwrap();
     let (events, deadline) = (engine.node_events(), Instant::now() + PATIENCE);
     let snapshot_until = |is_problem: bool| loop {

@@ -10,6 +10,8 @@ mod datagram_feed;
 mod lane_feed;
 #[path = "../../support/memory_network.rs"]
 mod memory_network;
+#[path = "../../support/polling.rs"]
+mod polling;
 #[path = "../../support/ports.rs"]
 mod ports;
 #[path = "../../support/programs.rs"]
@@ -18,6 +20,8 @@ mod programs;
 mod repo;
 #[path = "../../support/stream_world.rs"]
 mod stream_world;
+#[path = "../../support/watched.rs"]
+mod watched;
 
 mod book_q1;
 mod capabilities;
@@ -48,3 +52,6 @@ mod settings_tested;
 mod shared_client;
 mod stream_properties;
 mod veth_net;
+
+/// How long anything may take before the test fails: the host may be busy.
+const PATIENCE: std::time::Duration = std::time::Duration::from_secs(60);

@@ -4,10 +4,11 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::group::polling::every_ms;
 use crate::hosts::{Hosts, address, among_hosts};
 use crate::programs::installed;
 
@@ -42,12 +43,8 @@ pub(crate) fn host_name(node: u16) -> String {
     format!("host-{node}.example.test")
 }
 
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(100));
-    }
+pub(crate) fn until(what: &str, holds: impl FnMut() -> bool) {
+    every_ms(100).within(PATIENCE).until(what, holds);
 }
 
 #[track_caller]

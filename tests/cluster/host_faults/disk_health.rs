@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
+use crate::group::polling::wait;
 use crate::group::{Group, SMALL, out, quorate};
-use crate::host_faults::support::{Mount, assert_serves, run, wait_for, with_private_mounts};
+use crate::host_faults::support::{Mount, assert_serves, run, with_private_mounts};
 
 const SMALL_DISK: &[&str] = &["disk.low_bytes=2MiB", "disk.full_bytes=256KiB", "threads.idle=park"];
 
@@ -35,7 +36,7 @@ fn absent_member_does_not_fill_the_disk_and_returns_with_a_snapshot() {
         caller.assert_all_applied();
         assert_eq!(group.events_with(0, "Q-1156"), 1, "{}", group.told(0));
         group.start_node(1);
-        wait_for("the member installs a snapshot", || group.events(1).contains("Q-1154"));
+        wait("the member installs a snapshot", || group.events(1).contains("Q-1154"));
         group.settle();
     });
 }
@@ -50,7 +51,7 @@ fn lack_of_inodes_is_named() {
         // The node creates the feature level's marker and the next segment in the background.
         group.wait_for_event(0, "Q-1315");
         let second = group.data(0).join("0000000000020000.qlog");
-        wait_for("the second segment is allocated", || second.exists());
+        wait("the second segment is allocated", || second.exists());
         let fillers = (0..).map(|number| group.data(0).join(format!(".filler-{number}")));
         let fillers: Vec<_> = fillers.take_while(|path| File::create(path).is_ok()).collect();
         // The log enters the second segment, so the node must allocate another.
@@ -96,11 +97,11 @@ fn idle_node_with_a_stalled_disk_is_not_synced() {
         };
         group.start_and_elect();
         assert_serves(&group);
-        wait_for("the node is synced", || synced(&group) == "ready\n");
+        wait("the node is synced", || synced(&group) == "ready\n");
         let frozen = Frozen::new(&data);
         let verdict = synced(&group);
         drop(frozen);
         assert!(verdict.contains("the disk is stalled"), "{verdict}");
-        wait_for("the node is synced again", || synced(&group) == "ready\n");
+        wait("the node is synced again", || synced(&group) == "ready\n");
     });
 }

@@ -8,8 +8,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
+use crate::group::polling::wait;
 use crate::group::{Group, PATIENCE, SMALL, quorate};
-use crate::host_faults::support::{Process, assert_serves, run, wait_for};
+use crate::host_faults::support::{Process, assert_serves, run};
 
 /// Writes to a non-blocking descriptor until not even one byte fits.
 fn fill(mut output: impl Write) {
@@ -48,7 +49,7 @@ fn dropped_lines_are_counted_and_reported_when_stderr_drains() {
     // Every admin command is logged, even if it is refused.
     let mut admin = UnixStream::connect(&group.nodes[0].settings.node.admin_socket).unwrap();
     let mut answers = BufReader::new(admin.try_clone().unwrap()).lines();
-    wait_for("the queue overflows", || {
+    wait("the queue overflows", || {
         admin.write_all("step-down\n".repeat(300).as_bytes()).unwrap();
         assert_eq!(answers.by_ref().take(300).flatten().count(), 300);
         dropped() > 0

@@ -4,23 +4,15 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use quorate::runtime::ask_value;
 use serde_json::Value;
 
-use crate::group::{Group, PATIENCE, err, out, send_signal};
+use crate::group::polling::wait;
+use crate::group::{Group, err, out, send_signal};
 
 /// Set in the copy of the test program that runs in its own mount namespace.
 const IN_NAMESPACE: &str = "QUORATE_TEST_MOUNTS";
-
-pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
 
 /// Runs a command that must succeed, and returns its stdout.
 pub(crate) fn run(command: &mut Command) -> String {
@@ -70,14 +62,14 @@ impl Process {
     }
 
     fn wait_for_status(&mut self, what: &str, wanted: fn(Value) -> bool) {
-        wait_for(what, || {
+        wait(what, || {
             assert_eq!(self.child.try_wait().unwrap(), None, "the node has exited");
             self.ask("status").is_some_and(wanted)
         });
     }
 
     pub(crate) fn wait(mut self) -> ExitStatus {
-        wait_for("the node exits", || self.child.try_wait().unwrap().is_some());
+        wait("the node exits", || self.child.try_wait().unwrap().is_some());
         self.child.wait().unwrap()
     }
 

@@ -5,7 +5,7 @@ use std::fs;
 use quorate::runtime::config::ConfigBuilder;
 
 use crate::group::{Group, SMALL, err, out};
-use crate::network::lab::{commit, in_lab, wait_for_text};
+use crate::network::lab::{commit, in_lab};
 use crate::programs::installed;
 
 #[test]
@@ -74,8 +74,7 @@ fn readdress_moves_a_stopped_group_and_the_log_records_it() {
         reload_settings(&mut group);
         let mut group = group.start_all();
         commit(&mut group, 10, 100);
-        (0..3)
-            .for_each(|node| wait_for_text(&group, node, "the new member addresses are committed"));
+        (0..3).for_each(|node| group.wait_for_text(node, "the new member addresses are committed"));
         group.stop_all();
 
         let mut group = group.start_all();
@@ -95,7 +94,7 @@ fn a_configuration_that_disagrees_with_the_log_is_reported() {
     group.stop(1);
     let elsewhere = group.free_address();
     group.start_node_with(1, &[&format!("members.0.data={elsewhere}")]);
-    wait_for_text(&group, 1, &format!("node 0 is at {elsewhere}"));
+    group.wait_for_text(1, &format!("node 0 is at {elsewhere}"));
     assert!(group.told(1).contains("quorate readdress"));
     commit(&mut group, 1, 100);
 }
@@ -124,6 +123,6 @@ fn a_late_node_does_not_override_an_address_that_has_changed_again() {
     assert!(group.run(2, "readdress", &[]).status.success());
     // Its file is wrong about node 1, as it would be after a later move of that node.
     group.start_node_with(2, &[&format!("members.1.data={}", group.free_address())]);
-    wait_for_text(&group, 2, "Q-1208");
-    wait_for_text(&group, 2, "the new member addresses are committed");
+    group.wait_for_text(2, "Q-1208");
+    group.wait_for_text(2, "the new member addresses are committed");
 }

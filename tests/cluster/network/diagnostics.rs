@@ -9,7 +9,7 @@ use quorate::runtime::{ConnectOptions, UdpClient, draw_key, write_keys};
 use quorate::stream::auth::keys::{KeyKind, Keyring};
 
 use crate::group::{Group, err, out, quorate_on};
-use crate::network::lab::{commit, in_lab, wait_for_text};
+use crate::network::lab::{commit, in_lab};
 use crate::programs::installed;
 
 /// Checks that `quorate send` fails with `cause`. The timeout grows until a busy node has answered.
@@ -69,7 +69,7 @@ fn the_leader_reports_a_member_whose_data_port_is_blocked() {
         lab.on(2, "nft 'table ip f { chain in { type filter hook input priority 0; udp dport { 9000, 9002 } drop; }; }'");
         let priorities = ["members.1.priority=0", "members.2.priority=0"];
         let group = lab.init(&lab.hosts.members(), "echo", &priorities).start_all();
-        wait_for_text(&group, 0, "Q-1204 node 2 answers control messages but does not acknowledge");
+        group.wait_for_text(0, "Q-1204 node 2 answers control messages but does not acknowledge");
         assert!(!group.told(0).contains("Q-1204 node 1"));
     });
 }
@@ -79,7 +79,7 @@ fn a_failed_send_is_reported_with_its_error() {
     in_lab(2, |lab| {
         let mut group = lab.init("10.77.0.1,9000\n10.99.0.1,9000,observer", "echo", &[]);
         group.start_node(0);
-        wait_for_text(&group, 0, "Q-1205 cannot send on the data socket: Network is unreachable");
+        group.wait_for_text(0, "Q-1205 cannot send on the data socket: Network is unreachable");
         assert!(out(&group.run(0, "status", &[])).contains("send_error   Network is unreachable"));
     });
 }

@@ -2,11 +2,10 @@
 
 use std::fs::File;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::group::{Group, PATIENCE, err, quorate_on};
+use crate::group::{Group, err, quorate_on};
 use crate::hosts::{Hosts, among_hosts};
 
 /// The hosts of one test. Host `nodes` is the clients', where the test's own thread runs.
@@ -105,15 +104,6 @@ pub(crate) fn per_member(status: &Value, key: &str) -> Vec<Value> {
 
 pub(crate) fn term(group: &Group) -> u64 {
     group.status(0).unwrap()["term"].as_u64().unwrap()
-}
-
-/// Waits until a node has written `text` to stderr.
-pub(crate) fn wait_for_text(group: &Group, node: usize, text: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !group.told(node).contains(text) {
-        assert!(Instant::now() < deadline, "no {text:?} in:\n{}", group.told(node));
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Commits some commands, and waits until every running node has applied them.

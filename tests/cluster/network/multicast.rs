@@ -2,7 +2,7 @@
 
 use crate::group::{Group, STEADY, err, market_data, out};
 use crate::hosts::address;
-use crate::network::lab::{commit, in_lab, per_member, term, wait_for_text};
+use crate::network::lab::{commit, in_lab, per_member, term};
 
 fn wait_for_transports(group: &mut Group, expected: [&str; 2]) {
     group.wait_until("the transports are chosen", |statuses| {
@@ -28,7 +28,7 @@ fn default_settings_commit_on_routed_subnets_through_a_leader_crash() {
         let mut caller = group.client("load");
         caller.load(200, 100);
         let leader = group.settle()[0]["leader"].as_u64().unwrap() as usize;
-        wait_for_text(&group, leader, "does not receive multicast; sending by unicast");
+        group.wait_for_text(leader, "does not receive multicast; sending by unicast");
         assert_eq!(group.status(leader).unwrap()["transport"], "unicast");
         group.kill(leader);
         caller.load(200, 100);
@@ -71,7 +71,7 @@ fn a_member_falls_back_to_unicast_and_returns_without_an_election() {
 
         lab.on_switch("bridge link set dev port2 mcast_flood off");
         wait_for_transports(&mut group, ["multicast", "unicast"]);
-        wait_for_text(&group, 0, "Q-1201 node 2 stopped receiving multicast");
+        group.wait_for_text(0, "Q-1201 node 2 stopped receiving multicast");
         assert_eq!(copies_sent(&mut group), 3);
         assert!(out(&group.run(0, "status", &[])).contains("member_2     unicast"));
 
@@ -123,7 +123,7 @@ fn the_leader_reports_a_member_that_forced_multicast_does_not_reach() {
     in_lab(3, |lab| {
         let mut group = lab.start(&["transport.kind=multicast"]);
         lab.on_switch("bridge link set dev port2 mcast_flood off");
-        wait_for_text(&group, 0, "Q-1204 node 2 answers control messages");
+        group.wait_for_text(0, "Q-1204 node 2 answers control messages");
         assert!(group.told(0).contains(r#"or set transport.kind = "auto""#));
         for node in 0..3 {
             group.stop(node);

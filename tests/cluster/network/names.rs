@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use crate::group::{Caller, Folder, Group, SMALL, STEADY, err, out, quorate, quorate_on};
-use crate::network::lab::{Lab, commit, in_lab, wait_for_text};
+use crate::network::lab::{Lab, commit, in_lab};
 
 const MEMBERS: &str = "q0.test,9000\nq1.test,9000\nq2.test,9000";
 
@@ -66,11 +66,11 @@ fn a_member_that_returns_at_a_new_address_rejoins_and_catches_up() {
         move_host(lab, 2, 33);
         // The record is still stale when the node starts.
         group.start_node(2);
-        wait_for_text(&group, 2, "q2.test resolves to 10.77.0.3, which is not on this host");
+        group.wait_for_text(2, "q2.test resolves to 10.77.0.3, which is not on this host");
         dns.set(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 33)]);
         group.settle();
         assert_eq!(members(&group, 1)["members"][2]["data"], "q2.test:9000");
-        wait_for_text(&group, 0, "Q-1206 node 2: q2.test resolves to 10.77.0.33");
+        group.wait_for_text(0, "Q-1206 node 2: q2.test resolves to 10.77.0.33");
         assert_eq!(group.events_with(0, "Q-1008"), 0, "it is no intruder");
 
         group.stop(1);
@@ -92,7 +92,7 @@ fn node_whose_own_name_is_loopback_joins_remote_peers() {
             command
         };
         group.start_node_as(2, on_host(), &[]);
-        wait_for_text(&group, 2, "resolves to 127.0.1.1 on this host, so the node uses 10.77.0.3");
+        group.wait_for_text(2, "resolves to 127.0.1.1 on this host, so the node uses 10.77.0.3");
         group.lead(2);
         // A client on that host has the same resolver.
         let (input, mut send) = (dns.0.write("input", "hello\n"), on_host());
@@ -126,9 +126,9 @@ fn a_name_that_does_not_resolve_delays_only_its_member() {
         group.start_node(0);
         group.start_node(1);
         commit(&mut group, 10, 100);
-        wait_for_text(&group, 0, "Q-1207 node 2: cannot resolve q2.test");
+        group.wait_for_text(0, "Q-1207 node 2: cannot resolve q2.test");
         group.start_node(2);
-        wait_for_text(&group, 2, "q2.test does not resolve");
+        group.wait_for_text(2, "q2.test does not resolve");
         dns.set(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 3)]);
         commit(&mut group, 10, 100);
         for node in 0..3 {

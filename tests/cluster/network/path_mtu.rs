@@ -1,7 +1,7 @@
 //! Paths that silently drop large datagrams, and peers with different datagram sizes.
 
 use crate::group::{Group, err, out, quorate};
-use crate::network::lab::{commit, in_lab, per_member, term, wait_for_text};
+use crate::network::lab::{commit, in_lab, per_member, term};
 
 fn wait_for_sizes(group: &mut Group, expected: [u64; 2]) {
     group.wait_until("the sizes fit", |statuses| {
@@ -18,10 +18,10 @@ fn a_small_path_mtu_lowers_the_datagram_size_for_that_member_until_it_is_fixed()
             let before = term(&group);
             commit(&mut group, 20, 2000);
             wait_for_sizes(&mut group, [1408, 1200]);
-            wait_for_text(&group, 0, "Q-1202 the path to node 2 drops datagrams of 1408 bytes");
+            group.wait_for_text(0, "Q-1202 the path to node 2 drops datagrams of 1408 bytes");
             lab.hosts.set_link(2, &["mtu", "1500"]);
             wait_for_sizes(&mut group, [1408, 1408]);
-            wait_for_text(&group, 0, "Q-1203");
+            group.wait_for_text(0, "Q-1203");
             assert_eq!(term(&group), before);
         });
     }

@@ -6,7 +6,8 @@ use quorate::runtime::config::ConfigBuilder;
 use quorate::runtime::{Node, NodeOptions};
 use quorate::service::Echo;
 
-use crate::browser::{Browser, http, poll};
+use crate::browser::{Browser, http};
+use crate::group::polling::eventually;
 use crate::group::{Group, SMALL, STEADY, out};
 use crate::services::forced::{commit, leader, lost_commands, refused, succeeds};
 
@@ -37,7 +38,7 @@ fn wait_for(group: &mut Group, node: usize, key: &str, text: &str) {
 
 /// Repeats an unconfirmed command, because a stalled peer leaves its plan without the comparison.
 fn wait_for_plan(group: &Group, node: usize, subcommand: &str, args: &[&str], parts: &[&str]) {
-    poll("the plan", || {
+    eventually("the plan", || {
         let output = group.run(node, subcommand, args);
         let is_shown = parts.iter().all(|part| out(&output).contains(part));
         if is_shown { Ok(()) } else { Err(format!("{output:?}")) }
@@ -56,7 +57,7 @@ fn unfenced_host_that_serves_raises_an_alert_and_each_plan_counts_both_sides() {
     group.start_node_with(0, &[&format!("http.listen={address}")]);
     let kept = commit(&group, 5);
     let wait_for_gauge = |value: u8| {
-        poll("the gauge", || {
+        eventually("the gauge", || {
             let page = http(&address, "GET /metrics", &[], "").unwrap().body;
             if page.contains(&format!("\nquorate_rival_history {value}")) {
                 Ok(())

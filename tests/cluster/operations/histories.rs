@@ -2,26 +2,24 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
+use crate::group::polling::every_ms;
+use crate::group::{Group, SMALL, STEADY, err, out};
 use crate::services::forced::{
     SOON, commit, leader, lost_commands, refused, succeeds, wait_without_quorum,
 };
 
 fn wait_for_problem(group: &Group, asked: usize, member: usize, problem: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(100).get(|| {
         let text = out(&group.run(asked, "status", &["--group", "--json"]));
         let table: Value = serde_json::from_str(&text).unwrap();
         if table["members"][member]["problems"].to_string().contains(problem) {
-            return;
+            return Ok(());
         }
-        assert!(Instant::now() < deadline, "no {problem:?} in {table}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        Err(format!("no {problem:?} in {table}"))
+    });
 }
 
 /// Stops the group of `node`, and returns the members that were left out.

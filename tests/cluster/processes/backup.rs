@@ -5,8 +5,9 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use crate::group::polling::wait;
 use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, err, numbered, out, quorate};
 use quorate::client::Outcome;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
@@ -144,14 +145,6 @@ fn a_backup_under_load_while_segments_leave_brings_a_lost_node_back() {
     caller.drain();
     caller.assert_all_applied();
     group.stop_all();
-}
-
-fn wait(what: &str, until: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        assert!(Instant::now() < deadline, "waiting until {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 fn leader(group: &mut Group) -> usize {

@@ -28,19 +28,10 @@ fn tail(group: &Group, node: usize) -> u64 {
     group.status(node).unwrap()["positions"]["tail"].as_u64().unwrap()
 }
 
-fn wait(group: &Group, what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        let told: String = (0..group.nodes.len()).map(|node| group.told(node)).collect();
-        assert!(Instant::now() < deadline, "waiting until {what}\n{told}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
-
 /// Waits until a follower has what the leader had at this moment, while commands go on.
 fn catch_up(group: &Group, caller: &mut Caller, node: usize, leader: usize) {
     let goal = tail(group, leader);
-    wait(group, "it has caught up", || {
+    group.wait("it has caught up", || {
         caller.send(&numbered(7, 64));
         caller.turn();
         let Some(status) = group.status(node) else { return false }; // it is just starting
@@ -256,7 +247,7 @@ fn when_the_source_dies_another_one_is_asked() {
     let mut dead = Vec::new();
     for _ in 0..2 {
         let mut from = None;
-        wait(&group, "it takes from somebody else", || {
+        group.wait("it takes from somebody else", || {
             let status = group.status(4).unwrap();
             from = status["catch_up"]["taking"]["from"].as_u64().map(|from| from as usize);
             from.is_some_and(|from| from != 0 && !dead.contains(&from))
@@ -323,8 +314,8 @@ fn strangers_garbage_and_half_open_connections_are_refused_and_counted() {
     assert_eq!(refused(&group, "stranger"), 1);
     // Many that say nothing: no more than a few are kept, and those not for long.
     let silent: Vec<_> = (0..100).map(|_| dial(&[])).collect();
-    wait(&group, "the others are turned away", || refused(&group, "too_many") >= 60);
-    wait(&group, "the silent are told off", || {
+    group.wait("the others are turned away", || refused(&group, "too_many") >= 60);
+    group.wait("the silent are told off", || {
         refused(&group, "too_many") + refused(&group, "timed_out") >= 100
     });
     drop(silent);
@@ -361,14 +352,14 @@ fn setting_catch_up_bytes_per_second() {
     // The last moment at which it had certainly not begun: this thread may see the event late.
     let mut started = Instant::now();
     group.start_node(2);
-    wait(&group, "it has begun", || {
+    group.wait("it has begun", || {
         let (asked, has_begun) = (Instant::now(), group.events_with(2, "Q-1119") > 0);
         if !has_begun {
             started = asked;
         }
         has_begun
     });
-    wait(&group, "it has caught up", || group.events_with(2, "Q-1120") > 0);
+    group.wait("it has caught up", || group.events_with(2, "Q-1120") > 0);
     let passed = started.elapsed();
     group.settle();
     group.stop_all();

@@ -4,23 +4,13 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, err, out, quorate};
 use quorate::runtime::{Authority, write_certificates};
 use quorate::types::{GroupId, NodeId};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-
-fn wait(group: &Group, what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        let told: String = (0..group.nodes.len()).map(|node| group.told(node)).collect();
-        assert!(Instant::now() < deadline, "waiting until {what}\n{told}");
-        thread::sleep(Duration::from_millis(5));
-    }
-}
 
 fn catch_up(group: &Group, node: usize, key: &str) -> u64 {
     let status = group.status(node).unwrap_or_default();
@@ -59,7 +49,7 @@ fn authority(group: &Group, name: &str) -> String {
 
 /// One who is neither heard nor served, and whom an event names.
 fn assert_refused(group: &Group, reason: &str, words: &str) {
-    wait(group, words, || {
+    group.wait(words, || {
         let counted = (0..3).any(|node| catch_up(group, node, reason) > 0);
         counted && (0..3).any(|node| group.events(node).contains(words))
     });
@@ -83,7 +73,7 @@ fn a_node_without_a_good_certificate_gets_nothing_until_it_has_one() {
     assert_refused(&group, "certificate", "rejected this node's certificate: CertificateExpired");
     assert!(group.told(2).contains("the certificate of this node expired at"), "{}", group.told(2));
     let refuses = |node| group.told(node).contains("presented an unacceptable certificate");
-    wait(&group, "whoever refused it says so", || refuses(0) || refuses(1));
+    group.wait("whoever refused it says so", || refuses(0) || refuses(1));
 
     group.kill(2);
     write_certificates(&path, &of(&foreign, SystemTime::now())).unwrap();
@@ -101,7 +91,7 @@ fn a_node_without_a_good_certificate_gets_nothing_until_it_has_one() {
     fs::write(&group.nodes[2].file, config).unwrap();
     write_certificates(&path, &of(&foreign, SystemTime::now())).unwrap();
     group.start_node(2);
-    wait(&group, "it is refused again", || catch_up(&group, 2, "certificate") > 0);
+    group.wait("it is refused again", || catch_up(&group, 2, "certificate") > 0);
     write_certificates(&path, &good).unwrap();
     assert!(run(&group, 2, &["key", "reload"]).contains("certificate until"));
     group.settle();
@@ -141,15 +131,15 @@ fn a_stranger_who_speaks_no_tls_or_says_nothing_is_hung_up_on() {
     let mut plain = TcpStream::connect(to).unwrap();
     plain.set_read_timeout(Some(PATIENCE)).unwrap();
     plain.write_all(&[b'Q'; 64]).unwrap();
-    wait(&group, "it is refused", || catch_up(&group, 0, "tls") == 1);
+    group.wait("it is refused", || catch_up(&group, 0, "tls") == 1);
     let words = "a node at 127.0.0.1 does not use TLS";
-    wait(&group, words, || group.events(0).contains(words));
+    group.wait(words, || group.events(0).contains(words));
     let mut silent = TcpStream::connect(to).unwrap();
     silent.set_read_timeout(Some(PATIENCE)).unwrap();
     // The beginning of a greeting, and no more.
     silent.write_all(&[22, 3, 1]).unwrap();
     assert_eq!(silent.read(&mut [0; 64]).unwrap(), 0);
-    wait(&group, "it is counted", || catch_up(&group, 0, "timed_out") == 1);
+    group.wait("it is counted", || catch_up(&group, 0, "timed_out") == 1);
     group.load(&mut caller, 20, 64);
     caller.assert_all_applied();
 }
@@ -238,7 +228,7 @@ fn a_node_with_a_certificate_that_dials_one_without_is_told_so_on_both_sides() {
     group.start_node(2);
     assert_refused(&group, "tls", "uses TLS, but keys.certificate is not set on this node");
     let words = ["closed the connection during the TLS handshake", "does not use TLS"];
-    wait(&group, "the one that dials knows it too", || {
+    group.wait("the one that dials knows it too", || {
         words.iter().any(|words| group.events(2).contains(words))
     });
     caller.assert_all_applied();

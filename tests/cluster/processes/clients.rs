@@ -3,9 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
+use crate::group::polling::every_ms;
 use crate::group::{PATIENCE, err, out, quorate};
 use crate::processes::modules::drivers;
 use crate::processes::site::{Site, edge_has};
@@ -63,15 +62,13 @@ fn ask_by(mut command: Command, file: &Path, text: &str, more: &[&str]) -> Value
 }
 
 fn until(what: &str, mut ask: impl FnMut() -> Value, is_so: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(20).get(|| {
         let told = ask();
         if is_so(&told) {
-            return told;
+            return Ok(told);
         }
-        assert!(Instant::now() < deadline, "waiting until {what}: {told}");
-        sleep(Duration::from_millis(20));
-    }
+        Err(format!("waiting until {what}: {told}"))
+    })
 }
 
 fn last(file: &Path) -> String {

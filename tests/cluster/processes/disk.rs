@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::group::{Caller, Group, PATIENCE, SMALL, numbered};
 use crate::programs::installed;
@@ -97,15 +97,6 @@ fn state(group: &mut Group, node: usize, state: &str) {
     });
 }
 
-/// Waits until a node has said so on stderr: its own file may be full, too.
-fn wait_told(group: &Group, node: usize, text: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !group.told(node).contains(text) {
-        assert!(Instant::now() < deadline, "{text}:\n{}", group.told(node));
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 #[test]
 fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
     if !has_mounts() {
@@ -123,11 +114,11 @@ fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
     // More than the segments that are there take: it acknowledges no more from its disk, and the others go on.
     caller.load(600, 1000);
     state(&mut group, first, "full");
-    wait_told(&group, first, "no disk space for another segment");
-    wait_told(&group, first, "cannot allocate the ");
+    group.wait_for_text(first, "no disk space for another segment");
+    group.wait_for_text(first, "cannot allocate the ");
     make_room(&group, first);
     state(&mut group, first, "good");
-    wait_told(&group, first, "the disk has enough space again");
+    group.wait_for_text(first, "the disk has enough space again");
     caller.load(50, 1000);
     group.settle();
     caller.assert_all_applied();
@@ -159,7 +150,7 @@ fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
     caller.load(100, 1000);
     group.settle();
     caller.assert_all_applied();
-    (0..3).for_each(|node| wait_told(&group, node, "the disk has enough space again"));
+    (0..3).for_each(|node| group.wait_for_text(node, "the disk has enough space again"));
     group.stop_all();
     group.replay_all().assert_holds(&caller);
 }

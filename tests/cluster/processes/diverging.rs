@@ -22,7 +22,7 @@ struct Fickle {
     wrong: u64,
 }
 
-impl Watch for Fickle {
+impl Watch<Echo> for Fickle {
     fn command(&mut self, context: &Context<'_>, _command: &[u8]) {
         if self.diverges && context.sequence > FAITHFUL_THROUGH {
             self.wrong += 1;

@@ -6,8 +6,9 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
+use crate::group::polling::every_ms;
 use crate::group::{PATIENCE, err, out};
 use crate::processes::site::{EDGE, GROUP, Site, edge_has, is_strict};
 use quorate::frame::FrameHeader;
@@ -18,8 +19,7 @@ use serde_json::{Value, json};
 
 /// The last time in which the edge was in charge by itself, and the group, once the open incident tells of their ends.
 fn ended_spans(site: &Site, node: usize) -> [Value; 2] {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(20).get(|| {
         let told = site.group.run(node, "location", &["incidents", "--json"]);
         assert_eq!(told.status.code(), Some(1), "one is open: {}", err(&told));
         let told: Value = serde_json::from_str(&out(&told)).unwrap();
@@ -27,11 +27,10 @@ fn ended_spans(site: &Site, node: usize) -> [Value; 2] {
         let last = |side| spans.iter().rfind(|span| span["side"] == side).cloned();
         let both = ["edge", "group"].map(|side| last(side).unwrap_or_default());
         if both.iter().all(|span| span["state"] == "ended") {
-            return both;
+            return Ok(both);
         }
-        assert!(Instant::now() < deadline, "{told:#}");
-        thread::sleep(Duration::from_millis(20));
-    }
+        Err(format!("{told:#}"))
+    })
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The rules of the member list as an operator meets them: who may change it, what is refused by name, and what each node tells.
 
+use crate::group::polling::eventually;
 use crate::group::{CALM, Group, SMALL, STEADY, err, out};
-use crate::location::eventually;
 use serde_json::Value;
 
 /// Who leads, once all running nodes agree on that.

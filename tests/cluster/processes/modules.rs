@@ -8,6 +8,7 @@ use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use crate::group::polling::every_ms;
 use crate::group::ports::Ports;
 use crate::group::{Folder, PATIENCE, err, out, quorate, send_signal};
 use crate::processes::site::{Site, edge_has, is_strict};
@@ -99,16 +100,14 @@ fn acts(site: &Site) -> Vec<String> {
 }
 
 fn wait_for(site: &Site, what: &str, is_so: impl Fn(&[String]) -> bool) -> Vec<String> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(10).get(|| {
         let acts = acts(site);
         if is_so(&acts) {
-            return acts;
+            return Ok(acts);
         }
         let told = fs::read_to_string(site.log()).unwrap_or_default();
-        assert!(Instant::now() < deadline, "waiting until {what}: {acts:#?}\n{told}");
-        sleep(Duration::from_millis(10));
-    }
+        Err(format!("waiting until {what}: {acts:#?}\n{told}"))
+    })
 }
 
 /// Processes that one side's drivers have started, with all that they have started.

@@ -8,8 +8,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
+use crate::group::polling::{eventually, every_ms};
 use crate::group::{PATIENCE, err, out, quorate};
-use crate::location::eventually;
 use crate::processes::site::{Site, edge_has};
 use quorate::runtime::{LocationCaller, ask_value};
 use serde_json::{Value, json};
@@ -77,17 +77,15 @@ fn state(status: &Value) -> Vec<&str> {
 }
 
 fn wait_until(site: &mut Site, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(20).get(|| {
         let lead = site.leader();
         let status = site.done(lead, &["status", "london"]);
         if is_so(&status) {
-            return status;
+            return Ok(status);
         }
         let told = fs::read_to_string(site.log()).unwrap_or_default();
-        assert!(Instant::now() < deadline, "waiting until {what}: {status:#}\n{told}");
-        sleep(Duration::from_millis(20));
-    }
+        Err(format!("waiting until {what}: {status:#}\n{told}"))
+    })
 }
 
 /// The status of all modules. `location status` waits one second for each, which a busy host can exceed.

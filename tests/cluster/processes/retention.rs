@@ -45,15 +45,6 @@ fn first(group: &Group, node: usize) -> u64 {
     bases(group.data(node))[0]
 }
 
-fn wait(group: &Group, what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        let told: String = (0..group.nodes.len()).map(|node| group.told(node)).collect();
-        assert!(Instant::now() < deadline, "waiting until {what}\n{told}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-}
-
 /// Commands until the log has grown by so many segments.
 fn grow(group: &mut Group, caller: &mut Caller, segments: u64) {
     group.load(caller, segments * SEGMENT / 2000, 2000);
@@ -69,7 +60,7 @@ fn the_disk_holds_no_more_than_the_limit_and_a_restart_is_what_it_was() {
         // Back to the older of two snapshots, one for each of these rounds; and what is made ahead.
         for node in 0..3 {
             assert!(group.run(node, "snapshot", &[]).status.success());
-            wait(&group, "what may leave has left", || bases(group.data(node)).len() <= 12);
+            group.wait("what may leave has left", || bases(group.data(node)).len() <= 12);
         }
     }
     let statuses = group.settle();
@@ -117,7 +108,7 @@ fn setting_retention_size_bytes() {
         grow(&mut group, &mut caller, 6);
         assert!(group.run(0, "snapshot", &[]).status.success());
     }
-    wait(&group, "it has looked", || {
+    group.wait("it has looked", || {
         let status = group.status(0).unwrap();
         status["retention"]["snapshots"].as_array().is_some_and(|all| all.len() == 2)
     });
@@ -126,7 +117,7 @@ fn setting_retention_size_bytes() {
     assert_eq!(status["retention"]["pinned_by"], "limits", "{status}");
     group.stop_all();
     group.start_node_with(0, &["retention.size_bytes=524288"]);
-    wait(&group, "the oldest have left", || first(&group, 0) > 0);
+    group.wait("the oldest have left", || first(&group, 0) > 0);
     group.stop_all();
 }
 
@@ -141,14 +132,14 @@ fn setting_retention_age_s() {
     }
     group.stop_all();
     group.start_node_with(0, &["retention.age_s=3600"]);
-    wait(&group, "it has looked", || {
+    group.wait("it has looked", || {
         group.status(0).is_some_and(|status| status["retention"]["pinned_by"] == "limits")
     });
     assert_eq!(first(&group, 0), 0, "nothing is an hour old");
     group.stop_all();
     std::thread::sleep(Duration::from_millis(1100));
     group.start_node_with(0, &["retention.age_s=1"]);
-    wait(&group, "the oldest have left", || first(&group, 0) > 0);
+    group.wait("the oldest have left", || first(&group, 0) > 0);
     group.stop_all();
 }
 
@@ -171,7 +162,7 @@ fn setting_retention_member_bytes() {
     });
     assert!(first(&group, 0) <= away);
     grow(&mut group, &mut caller, 12);
-    wait(&group, "it is worth no more", || first(&group, 0) > away && first(&group, 1) > away);
+    group.wait("it is worth no more", || first(&group, 0) > away && first(&group, 1) > away);
     group.stop_all();
 }
 
@@ -184,7 +175,7 @@ fn setting_retention_archive_dir() {
     let set = format!("retention.archive_dir={}", archive.display());
     group.start_node_with(0, &[&set]);
     group.settle();
-    wait(&group, "the start warns", || {
+    group.wait("the start warns", || {
         group.events(0).contains("retention.archive_dir: cannot write to")
     });
     let mut caller = group.client("one");
@@ -192,11 +183,11 @@ fn setting_retention_archive_dir() {
         grow(&mut group, &mut caller, 5);
         assert!(group.run(0, "snapshot", &[]).status.success());
     }
-    wait(&group, "it is told that nothing is archived", || group.events_with(0, "Q-1151") > 0);
+    group.wait("it is told that nothing is archived", || group.events_with(0, "Q-1151") > 0);
     assert_eq!((first(&group, 0), group.events_with(0, "Q-1150")), (0, 0));
     let oldest = fs::read(group.data(0).join("0000000000000000.qlog")).unwrap();
     fs::remove_file(&archive).unwrap();
-    wait(&group, "the oldest have left", || first(&group, 0) > 0);
+    group.wait("the oldest have left", || first(&group, 0) > 0);
     let left = first(&group, 0);
     let kept = bases(&archive);
     assert_eq!(kept, (0..kept.len() as u64).map(|n| n * SEGMENT).collect::<Vec<_>>());
@@ -495,7 +486,7 @@ fn covered(mut group: Group, caller: &Caller) {
 fn a_damaged_file_that_all_others_have_let_go_is_covered_while_the_node_runs() {
     let (group, caller) = hoarded();
     flip(&group, 2);
-    wait(&group, "it is covered", || group.events_with(2, "Q-1176") == 1);
+    group.wait("it is covered", || group.events_with(2, "Q-1176") == 1);
     covered(group, &caller);
 }
 

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
+use crate::group::polling::every_ms;
 use crate::group::ports::Ports;
 use crate::group::{BRISK, Caller, Folder, Group, PATIENCE, SMALL, numbered, out, quorate};
 use quorate::Engine;
@@ -439,8 +440,7 @@ fn the_limits_of_a_book_are_those_of_the_configuration() {
 
 /// What the host says of a thread of a process: a line of its `status`.
 fn of_thread(process: u64, thread: &str, line: &str) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(5).get(|| {
         for entry in fs::read_dir(format!("/proc/{process}/task")).unwrap() {
             let path = entry.unwrap().path();
             let status = fs::read_to_string(path.join("status")).unwrap_or_default();
@@ -450,12 +450,11 @@ fn of_thread(process: u64, thread: &str, line: &str) -> String {
                 found.unwrap_or_default().trim().to_owned()
             };
             if value("Name") == thread {
-                return value(line);
+                return Ok(value(line));
             }
         }
-        assert!(Instant::now() < deadline, "no thread {thread}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+        Err(format!("no thread {thread}"))
+    })
 }
 
 /// The scheduling class of a thread: field 41 of its `stat`.

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::group::polling::every_ms;
 use crate::group::{Group, PATIENCE, SMALL, err, out, quorate, quorate_on};
 use crate::hosts::{self, Hosts, Visit};
 use serde_json::Value;
@@ -236,18 +237,16 @@ impl Site {
 
     /// Waits until the leader says so; returns what it says.
     pub(crate) fn until(&mut self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        every_ms(20).get(|| {
             let lead = self.leader();
             let output = self.group.run(lead, "location", &["show", "london", "--json"]);
             let shown: Value = serde_json::from_str(out(&output).trim()).unwrap_or_default();
             if is_so(&shown) {
-                return shown;
+                return Ok(shown);
             }
             let told = fs::read_to_string(self.log()).unwrap_or_default();
-            assert!(Instant::now() < deadline, "waiting until {what}: {shown:#}\n{told}");
-            thread::sleep(Duration::from_millis(20));
-        }
+            Err(format!("waiting until {what}: {shown:#}\n{told}"))
+        })
     }
 }
 

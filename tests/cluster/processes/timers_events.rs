@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::group::polling::every_ms;
 use crate::group::ports::Ports;
 use crate::group::{STEADY, out, quorate};
 use crate::reminders::{Reminders, cancel, remind, say};
@@ -56,12 +57,8 @@ fn fired(engine: &Engine) -> u64 {
     u64::from_le_bytes(reply[..8].try_into().unwrap())
 }
 
-fn wait(what: &str, mut happened: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !happened() {
-        assert!(Instant::now() < deadline, "{what}: not in time");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+fn wait(what: &str, happened: impl FnMut() -> bool) {
+    every_ms(5).within(PATIENCE).until(what, happened);
 }
 
 /// The next event, as text, with its number.

@@ -15,8 +15,9 @@ use quorate::service::Echo;
 use serde_json::{Map, Value, json};
 
 use super::example::LEDGER;
+use crate::group::polling::eventually;
 use crate::group::{Group, SMALL, err, out, quorate};
-use crate::location::{Location, eventually};
+use crate::location::Location;
 
 fn wait_until_gone(pid: &str) {
     let process = Path::new("/proc").join(pid);

@@ -1,48 +1,30 @@
 //! A follower whose snapshots cannot keep up with the log.
 
-use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate::Engine;
 use quorate::config::ConfigBuilder;
-use quorate::service::{Context, Echo, Rejection, Reply};
-use quorate::{Engine, Service};
+use quorate::service::{Context, Echo};
 use serde_json::Value;
 
 use crate::group::{Caller, Group, PATIENCE};
 use crate::services::forced::wait_until_whole;
+use crate::watched::{Watch, Watched};
 
 const COMMAND_BYTES: usize = 32 * 1024;
 const MIB: u64 = 1024 * 1024;
 
-/// The echo service, whose copy on the snapshot thread replays at most 4 MiB a second, or hangs.
+/// Makes the service's copy on the snapshot thread replay at most 4 MiB a second, or hang.
 #[derive(Clone, Default)]
 struct SlowReplay {
-    echo: Echo,
     hangs: Arc<AtomicBool>,
 }
 
-impl Service for SlowReplay {
-    fn name(&self) -> &'static str {
-        self.echo.name()
-    }
-    fn begin(&mut self) {
-        self.echo.begin();
-    }
-    fn keep(&mut self) {
-        self.echo.keep();
-    }
-    fn roll_back(&mut self) {
-        self.echo.roll_back();
-    }
-    fn apply(
-        &mut self,
-        context: &Context<'_>,
-        command: &[u8],
-        reply: &mut Reply<'_>,
-    ) -> Result<(), Rejection> {
+impl Watch<Echo> for SlowReplay {
+    fn command(&mut self, _: &Context<'_>, _: &[u8]) {
         if thread::current().name() == Some("quorate-snapshot") {
             let deadline = Instant::now() + PATIENCE;
             thread::sleep(Duration::from_millis(8));
@@ -50,19 +32,6 @@ impl Service for SlowReplay {
                 thread::sleep(Duration::from_millis(8));
             }
         }
-        self.echo.apply(context, command, reply)
-    }
-    fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
-        self.echo.query(request, reply)
-    }
-    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        self.echo.snapshot(writer)
-    }
-    fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
-        self.echo.restore(reader)
-    }
-    fn state_hash(&self) -> u64 {
-        self.echo.state_hash()
     }
 }
 
@@ -105,7 +74,7 @@ fn restarted_follower_slows_the_leader_while_another_member_is_down() {
     group.stop_all();
     group.start_node_with(0, &["snapshot.backlog_bytes=0"]);
     let follower = Engine::node_of(ConfigBuilder::new().file(&group.nodes[1].file));
-    let follower = follower.open(SlowReplay::default()).unwrap();
+    let follower = follower.open(Watched::<Echo, SlowReplay>::default()).unwrap();
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
     let mut caller = group.client("load");
     load_until(&group, &mut caller, 0, "the follower slows the leader", |status| {
@@ -116,7 +85,7 @@ fn restarted_follower_slows_the_leader_while_another_member_is_down() {
     follower.stop();
     let raised =
         ConfigBuilder::new().file(&group.nodes[1].file).set("snapshot.backlog_bytes", "1GiB");
-    let _follower = Engine::node_of(raised).open(SlowReplay::default()).unwrap();
+    let _follower = Engine::node_of(raised).open(Watched::<Echo, SlowReplay>::default()).unwrap();
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
     load_until(
         &group,
@@ -134,8 +103,8 @@ fn restarted_follower_slows_the_leader_while_another_member_is_down() {
 fn setting_snapshot_backlog_bytes() {
     let mut group = Group::found(2, "echo", SETTINGS);
     group.start_node_with(0, &["snapshot.backlog_bytes=0"]);
-    let service = SlowReplay::default();
-    let hangs = Arc::clone(&service.hangs);
+    let service = Watched::<Echo, SlowReplay>::default();
+    let hangs = Arc::clone(&service.watch.hangs);
     let _follower =
         Engine::node_of(ConfigBuilder::new().file(&group.nodes[1].file)).open(service).unwrap();
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);

@@ -6,9 +6,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::group::{Group, PATIENCE, SMALL, STEADY};
+use crate::group::polling::wait;
+use crate::group::{Group, SMALL, STEADY};
 use crate::services::example::{Example, LEDGER};
 use crate::services::tools::shows;
 
@@ -106,14 +107,6 @@ impl Bank {
             assert!(newest.insert(account, id) <= Some(id), "payment {id} is late");
         }
         assert_eq!(keys.values().collect::<BTreeSet<_>>().len() as u64, self.sent);
-    }
-}
-
-fn wait(what: &str, mut happened: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !happened() {
-        assert!(Instant::now() < deadline, "waiting until {what}");
-        thread::sleep(Duration::from_millis(5));
     }
 }
 

@@ -8,7 +8,8 @@ use std::process::{Child, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::browser::{Browser, Reply, http, poll};
+use crate::browser::{Browser, Reply, http};
+use crate::group::polling::eventually;
 use crate::group::{Group, err, quorate, send_signal};
 
 /// Would run a script, or add an element, if the page took it for markup.
@@ -274,7 +275,7 @@ fn demo_shows_its_load_and_hands_over_its_location_until_interrupted() {
     browser.wait_for("#session", "demo");
     assert_eq!(browser.evaluate("location.hash"), "", "the secret leaves the address bar");
     for chart in ["#rate", "#latency"] {
-        poll("the chart shows a value above zero", || {
+        eventually("the chart shows a value above zero", || {
             let value = browser.text(&format!("{chart} .legend b"));
             if value.starts_with(|c| ('1'..='9').contains(&c)) { Ok(()) } else { Err(value) }
         });

@@ -6,8 +6,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 
+use crate::group::polling::eventually;
 use crate::group::{Group, SMALL};
-use crate::location::eventually;
 use crate::services::example::{Example, LEDGER};
 
 fn wait_for_word(group: &mut Group, word: &str, value: u64) {

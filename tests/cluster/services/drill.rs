@@ -6,7 +6,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorate::Engine;
 use quorate::cli::launcher::Process;
@@ -14,6 +14,7 @@ use quorate::config::ConfigBuilder;
 use quorate::service::Echo;
 use serde_json::{Value, json};
 
+use crate::group::polling::wait;
 use crate::group::{Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate_at, send_signal};
 use crate::services::example::Example;
 use crate::services::forced::commit;
@@ -84,14 +85,6 @@ impl Drop for Drill {
 fn stdout_of(output: &Output) -> String {
     assert!(output.status.success(), "{}: {}{}", output.status, out(output), err(output));
     out(output)
-}
-
-fn wait(what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        assert!(Instant::now() < deadline, "waiting until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 fn runs(process: &Value) -> bool {

@@ -1,17 +1,19 @@
 //! `install` below another root, and the commands that its units run. `tools/package/check` runs them under systemd.
 
+use std::borrow::Cow;
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::{fs, io};
 
+use quorate::Engine;
 use quorate::config::ConfigBuilder;
 use quorate::service::Echo;
-use quorate::{Context, Engine, Rejection, Reply, Service};
 
 use super::example::{Example, LEDGER, LEDGER_V2};
 use crate::group::{CALM, Folder, Group, SMALL, err, out, quorate, quorate_at};
 use crate::programs::installed;
+use crate::watched::{Watch, Watched};
 
 const DROP_IN: &str = "etc/systemd/system/quorate@node-1.service.d/10-install.conf";
 const TIMER: &str = "etc/systemd/system/quorate-backup@node-1.timer";
@@ -486,42 +488,13 @@ fn always_slave_mode_is_installed_and_kept_until_the_profile_drops_it() {
     }
 }
 
-/// The service `echo`, with a rule that the stock program does not have.
-#[derive(Clone)]
-struct Shout(Echo);
+/// Gives the service `echo` a rule that the stock program does not have.
+#[derive(Clone, Default)]
+struct Shout;
 
-impl Service for Shout {
-    fn name(&self) -> &'static str {
-        self.0.name()
-    }
-    fn begin(&mut self) {
-        self.0.begin();
-    }
-    fn keep(&mut self) {
-        self.0.keep();
-    }
-    fn roll_back(&mut self) {
-        self.0.roll_back();
-    }
-    fn apply(
-        &mut self,
-        context: &Context<'_>,
-        command: &[u8],
-        reply: &mut Reply<'_>,
-    ) -> Result<(), Rejection> {
-        self.0.apply(context, &command.to_ascii_uppercase(), reply)
-    }
-    fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
-        self.0.query(request, reply)
-    }
-    fn snapshot(&self, writer: &mut dyn io::Write) -> io::Result<()> {
-        self.0.snapshot(writer)
-    }
-    fn restore(&mut self, reader: &mut dyn io::Read) -> io::Result<()> {
-        self.0.restore(reader)
-    }
-    fn state_hash(&self) -> u64 {
-        self.0.state_hash()
+impl Watch<Echo> for Shout {
+    fn rewrite(command: &[u8]) -> Cow<'_, [u8]> {
+        command.to_ascii_uppercase().into()
     }
 }
 
@@ -535,7 +508,7 @@ fn with_data(command: &[u8]) -> (Site, Group, String) {
         .file(file)
         .set("node.data_dir", site.path("var/lib/quorate").to_str().unwrap());
     let layers = layers.set("node.hot_dir", group.hot(0).to_str().unwrap());
-    let engine = Engine::node_of(layers).open(Shout(Echo::new())).unwrap();
+    let engine = Engine::node_of(layers).open(Watched::<Echo, Shout>::default()).unwrap();
     group.client("one").call(command);
     engine.snapshot().unwrap();
     drop(engine);
@@ -558,7 +531,7 @@ fn build_is_not_checked_against_entries_before_the_snapshot_that_rejoin_has_copi
     let mut group = Group::found(3, "echo", &[SMALL, CALM].concat());
     let engines = [0, 1].map(|node| {
         let layers = ConfigBuilder::new().file(&group.nodes[node].file);
-        Engine::node_of(layers).open(Shout(Echo::new())).unwrap()
+        Engine::node_of(layers).open(Watched::<Echo, Shout>::default()).unwrap()
     });
     group.start_node(2);
     let mut client = group.client("one");

@@ -1,13 +1,12 @@
 //! A typed service with common mistakes, on embedded nodes, and the typed client's requests.
 
-use std::time::Instant;
-
 use quorate::client::{ClientConfig, ClientError, ReadConsistency, ReadOutcome};
 use quorate::config::ConfigBuilder;
 use quorate::typed::prelude::*;
 use quorate::types::NodeId;
 use quorate::{Client, Ended, Engine, EngineError, Rejection, Sequence};
 
+use crate::group::polling::wait;
 use crate::group::{CALM, Group, PATIENCE, SMALL, err, out};
 
 const FEED: StreamName = StreamName::public("feed");
@@ -144,14 +143,6 @@ fn start(clocks: &[u64]) -> (Group, Vec<Engine>, Client<Careless>) {
     let nodes = nodes.collect();
     let client = connect(&group, None);
     (group, nodes, client)
-}
-
-fn wait(what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        assert!(Instant::now() < deadline, "waiting for {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 fn wait_for_event(group: &Group, node: usize, text: &str) {

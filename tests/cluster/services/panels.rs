@@ -13,8 +13,9 @@ use quorate::service::Echo;
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
+use crate::group::polling::eventually;
 use crate::group::{Group, SMALL, err, out, quorate};
-use crate::location::{Location, eventually};
+use crate::location::Location;
 use crate::programs::installed;
 
 /// One node, and an edge that runs the module `light`. Both serve HTTPS.

@@ -1,6 +1,5 @@
 //! A service that panics on one command, and the ways out.
 
-use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -8,10 +7,11 @@ use quorate::client::Outcome;
 use quorate::events::EventCode;
 use quorate::runtime::config::ConfigBuilder;
 use quorate::runtime::{Ended, Node, NodeOptions};
-use quorate::service::{Context, Echo, Rejection, Reply, Service};
+use quorate::service::{Context, Echo, Rejection};
 use serde_json::Value;
 
 use crate::group::{Caller, Group, SMALL, err, out};
+use crate::watched::{Watch, Watched};
 
 const POISON: &[u8] = b"poison";
 const TRIMMED: &[&str] = &[
@@ -23,45 +23,20 @@ const TRIMMED: &[&str] = &[
     "timing.session_timeout_min_ms=60000",
 ];
 
-/// [`Echo`], but it panics on [`POISON`], and in a snapshot after 13 bytes of commands.
-#[derive(Clone)]
-struct Fragile(Echo);
+/// Makes [`Echo`] panic on [`POISON`], and in a snapshot after 13 bytes of commands.
+#[derive(Clone, Default)]
+struct Fragile;
 
-impl Service for Fragile {
-    fn name(&self) -> &'static str {
-        self.0.name()
-    }
-    fn begin(&mut self) {
-        self.0.begin();
-    }
-    fn keep(&mut self) {
-        self.0.keep();
-    }
-    fn roll_back(&mut self) {
-        self.0.roll_back();
-    }
-    fn apply(
-        &mut self,
-        context: &Context<'_>,
-        command: &[u8],
-        reply: &mut Reply<'_>,
-    ) -> Result<(), Rejection> {
+impl Watch<Echo> for Fragile {
+    fn command(&mut self, _: &Context<'_>, command: &[u8]) {
         assert!(command != POISON, "poisoned");
-        self.0.apply(context, command, reply)
     }
-    fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
+    fn query(&self, request: &[u8]) {
         assert!(request != POISON, "poisoned query");
-        self.0.query(request, reply)
     }
-    fn snapshot(&self, writer: &mut dyn Write) -> std::io::Result<()> {
-        assert!(self.0.seen().bytes != 13, "unlucky state");
-        self.0.snapshot(writer)
-    }
-    fn restore(&mut self, reader: &mut dyn Read) -> std::io::Result<()> {
-        self.0.restore(reader)
-    }
-    fn state_hash(&self) -> u64 {
-        self.0.state_hash()
+    fn snapshot(&self, echo: &Echo) -> std::io::Result<()> {
+        assert!(echo.seen().bytes != 13, "unlucky state");
+        Ok(())
     }
 }
 
@@ -73,8 +48,8 @@ fn run_as_node_if_asked() {
         std::panic::set_hook(Box::new(|_| std::process::exit(9)));
     }
     let settings = ConfigBuilder::new().file(Path::new(&file)).check().unwrap();
-    let ended =
-        Node::start(&settings, Fragile(Echo::new()), NodeOptions::default()).map(Node::wait);
+    let ended = Node::start(&settings, Watched::<Echo, Fragile>::default(), NodeOptions::default())
+        .map(Node::wait);
     std::process::exit(if matches!(ended, Ok(Ended::Orderly)) { 0 } else { 3 });
 }
 
@@ -304,7 +279,8 @@ fn event_is_written_before_a_panic_ends_the_process() {
 fn engine_whose_query_panics_goes_on() {
     run_as_node_if_asked();
     let directory = tempfile::tempdir().unwrap();
-    let engine = quorate::Engine::open(directory.path(), Fragile(Echo::new())).unwrap();
+    let engine =
+        quorate::Engine::open(directory.path(), Watched::<Echo, Fragile>::default()).unwrap();
     engine.execute(b"harmless", crate::group::PATIENCE).unwrap();
     let error = engine.query(POISON, crate::group::PATIENCE).unwrap_err().to_string();
     assert!(error.contains("the service panicked on the query"), "{error}");
@@ -314,7 +290,8 @@ fn engine_whose_query_panics_goes_on() {
 #[test]
 fn panic_on_the_snapshot_thread_halts_the_node() {
     let directory = tempfile::tempdir().unwrap();
-    let engine = quorate::Engine::open(directory.path(), Fragile(Echo::new())).unwrap();
+    let engine =
+        quorate::Engine::open(directory.path(), Watched::<Echo, Fragile>::default()).unwrap();
     engine.execute(&[0; 13], crate::group::PATIENCE).unwrap();
     // The node may end before it answers.
     let _ = quorate::runtime::ask(&engine.settings().node.admin_socket, "snapshot");

@@ -18,6 +18,7 @@ use serde_json::Value;
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
 use crate::services::example::LEDGER;
 
+use crate::group::polling::wait;
 use crate::services::ledger;
 
 const SEGMENT: u64 = 131_072;
@@ -89,14 +90,6 @@ fn assert_unchanged(group: &Group, node: usize, before: &BTreeMap<PathBuf, Vec<u
 fn assert_fails(output: &Output, code: i32, text: &str) {
     let said = out(output) + &err(output);
     assert!(output.status.code() == Some(code) && said.contains(text), "{}: {said}", output.status);
-}
-
-fn wait(what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        assert!(Instant::now() < deadline, "waiting until {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 fn embed(file: &Path) -> Engine {

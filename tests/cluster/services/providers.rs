@@ -17,8 +17,8 @@ use self::example::Plain;
 use super::example::LEDGER;
 use super::ledger::Ledger;
 use super::scrambled::Scrambled;
+use crate::group::polling::eventually;
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
-use crate::location::eventually;
 
 #[allow(dead_code)] // its `main`
 #[path = "../../../tools/examples/transport.rs"]

@@ -9,13 +9,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use quorate::runtime::config::ConfigBuilder;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
+use crate::group::polling::every_ms;
 use crate::group::{Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate};
 use crate::hosts::{address, among_hosts};
 
@@ -133,15 +133,13 @@ fn fails(output: &Output, code: i32, message: &str) {
 
 #[track_caller]
 fn eventually(run: impl Fn() -> Output, wanted: impl Fn(&Output) -> bool) -> Output {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    every_ms(100).get(|| {
         let output = run();
         if wanted(&output) {
-            return output;
+            return Ok(output);
         }
-        assert!(Instant::now() < deadline, "{output:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        Err(format!("{output:?}"))
+    })
 }
 
 fn column(table: &Value, key: &str) -> Value {
@@ -289,7 +287,7 @@ fn setting_access_operators() {
 #[test]
 fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
     let mut lab = Lab::loopback(3, STEADY);
-    crate::location::eventually("the newest feature level", || {
+    crate::group::polling::eventually("the newest feature level", || {
         let output = lab.group.run(0, "upgrade", &["finalize"]);
         output.status.success().then_some(()).ok_or_else(|| err(&output))
     });
@@ -303,7 +301,7 @@ fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
         lab.group.start_node_with(node, &[&listen, &set(node)]);
     };
     let says = |lab: &Lab, operator: &str, node: usize, text: &str| {
-        crate::location::eventually(text, || {
+        crate::group::polling::eventually(text, || {
             let output = lab.run(operator, node, "members");
             let said = out(&output) + &err(&output);
             if said.contains(text) { Ok(()) } else { Err(said) }

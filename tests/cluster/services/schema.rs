@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{self, Read, Write};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use quorate::client::{ClientConfig, ClientError};
 use quorate::config::ConfigBuilder;
@@ -13,6 +12,7 @@ use quorate::typed::{Schema, schema};
 use quorate::types::NodeId;
 use quorate::{Client, Context, Engine, Rejection, Reply, Service};
 
+use crate::group::polling::wait;
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
 use crate::services::example::{LEDGER, LEDGER_V2};
 
@@ -138,14 +138,6 @@ fn send(group: &Group, side: &extended::Side) -> usize {
     let count = client.execute(side).wait().unwrap();
     client.close().wait().unwrap();
     count
-}
-
-fn wait(what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        assert!(Instant::now() < deadline, "waiting until {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 /// The node did not start, or stops, and names the change.

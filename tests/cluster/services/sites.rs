@@ -8,7 +8,8 @@ use quorate::service::Sequencer;
 use quorate::subscribe::{Start, Subscriber};
 use serde_json::{Value, json};
 
-use crate::browser::{Browser, http, poll};
+use crate::browser::{Browser, http};
+use crate::group::polling::eventually;
 use crate::group::{CALM, Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate};
 use crate::services::forced::{
     SOON, commit, leader, lost_commands, refused, succeeds, wait_without_quorum,
@@ -263,7 +264,7 @@ fn metrics_and_console_show_the_lag_of_a_lost_standby() {
     wait_for_voters(&mut group, &json!([[0], []]));
     group.kill(1);
     commit(&group, 20);
-    poll("the lag", || {
+    eventually("the lag", || {
         let page = http(&address, "GET /metrics", &[], "").unwrap().body;
         let of = |name: &str| -> Option<f64> {
             let series = format!("quorate_site_{name}{{site=\"b\"}} ");

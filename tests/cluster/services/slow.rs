@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::client::{ClientConfig, ClientError, ReadConsistency};
 use quorate::config::ConfigBuilder;
@@ -14,6 +14,7 @@ use quorate::typed::Replicated;
 use quorate::typed::prelude::*;
 use quorate::{Client, Engine, Rejection};
 
+use crate::group::polling::wait;
 use crate::group::{CALM, Group, PATIENCE, SMALL, STEADY, err, out};
 
 /// About half the leader timeout of [`CALM`].
@@ -153,14 +154,6 @@ impl Machine for Sluggish {
             std::thread::sleep(Duration::from_millis(ms));
         }
         *self.count.value.get()
-    }
-}
-
-fn wait(what: &str, mut until: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !until() {
-        assert!(Instant::now() < deadline, "waiting for {what}");
-        std::thread::sleep(Duration::from_millis(10));
     }
 }
 

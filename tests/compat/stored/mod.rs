@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use quorate::frame::crc::crc32c;
 use serde_json::Value;
 
+use crate::group::polling::every_ms;
 use crate::group::{Folder, Group, PATIENCE, err, out, quorate, quorate_at};
 
 const CLUSTER: [&str; 3] = ["node-0.toml", "node-1.toml", "node-2.toml"];
@@ -218,15 +219,13 @@ impl Fixture {
 
     /// Repeats a command until it prints `text`.
     fn wait_for_output(&self, line: &str, text: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        every_ms(50).get(|| {
             let output = self.run(line);
             if out(&output).contains(text) {
-                return;
+                return Ok(());
             }
-            assert!(Instant::now() < deadline, "{line}: {}{}", out(&output), err(&output));
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            Err(format!("{line}: {}{}", out(&output), err(&output)))
+        });
     }
 
     /// Runs `quorate subscribe` up to the end of the stream.

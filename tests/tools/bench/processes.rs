@@ -2,7 +2,9 @@
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use crate::group::polling::every_ms;
 
 const BENCH: &str = env!("CARGO_BIN_EXE_quorate-bench");
 
@@ -52,12 +54,5 @@ fn name(id: u32) -> Option<String> {
 }
 
 fn within(mut look: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + Duration::from_secs(20);
-    while Instant::now() < end {
-        if look() {
-            return true;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    false
+    every_ms(5).within(Duration::from_secs(20)).retry(|| look().then_some(()).ok_or(())).is_ok()
 }

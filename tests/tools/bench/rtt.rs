@@ -3,10 +3,12 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::group::polling::every_ms;
 
 fn bench(dir: &Path, arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
@@ -125,14 +127,7 @@ fn nodes_end_with_a_run_that_is_killed() {
 }
 
 fn within<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {
-    let end = Instant::now() + Duration::from_secs(30);
-    while Instant::now() < end {
-        if let Some(found) = look() {
-            return Some(found);
-        }
-        std::thread::sleep(Duration::from_millis(2));
-    }
-    None
+    every_ms(2).within(Duration::from_secs(30)).retry(|| look().ok_or(())).ok()
 }
 
 /// Children that have become `quorate`.

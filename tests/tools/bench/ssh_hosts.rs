@@ -3,10 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::group::polling::every_ms;
 use crate::hosts::{OwnedHosts, address};
 
 const SSHD: &str = "/usr/sbin/sshd";
@@ -120,10 +121,6 @@ fn entries(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     fs::read_dir(dir).unwrap().flatten().map(|entry| entry.path())
 }
 
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+pub(crate) fn wait_until(what: &str, holds: impl FnMut() -> bool) {
+    every_ms(20).within(Duration::from_secs(120)).until(what, holds);
 }

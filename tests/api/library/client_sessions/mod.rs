@@ -7,13 +7,14 @@ mod relay;
 mod schema;
 mod takeover;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::client::{ClientConfig, ClientEvent, ClientEvents, SharedGateway};
 use quorate::service::built_in::echo::Echo;
 use quorate::{Client, Engine};
 
 use self::relay::Relay;
+use crate::polling::every_ms;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
@@ -83,12 +84,8 @@ fn both_clients(config: &ClientConfig) -> [Client; 2] {
 }
 
 #[track_caller]
-fn wait_until(mut done: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !done() {
-        assert!(Instant::now() < deadline, "it did not happen in time");
-        std::thread::sleep(Duration::from_millis(2));
-    }
+fn wait_until(done: impl FnMut() -> bool) {
+    every_ms(2).within(PATIENCE).until("the condition holds", done);
 }
 
 /// Takes events up to and including `last`.

@@ -3,13 +3,15 @@
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::thread;
 use std::time::{Duration, SystemTime};
-use std::{io, thread};
 
-use quorate::{Context, Rejection, Reply, Service};
+use quorate::Context;
 use serde_json::{Value, json};
 
-use super::{Group, PATIENCE, wait_until};
+use super::{Group, PATIENCE};
+use crate::polling::wait;
+use crate::watched::{Stateless, Watch, Watched};
 
 /// Far longer than the pauses of a busy host, and shorter than the leader timeout.
 const DELAY: Duration = Duration::from_millis(1200);
@@ -21,37 +23,13 @@ struct Pausing {
     commands: Arc<AtomicU64>,
 }
 
-impl Service for Pausing {
-    fn name(&self) -> &'static str {
-        "pausing"
-    }
-    fn begin(&mut self) {}
-    fn keep(&mut self) {}
-    fn roll_back(&mut self) {}
-    fn apply(
-        &mut self,
-        _: &Context<'_>,
-        command: &[u8],
-        _: &mut Reply<'_>,
-    ) -> Result<(), Rejection> {
+impl Watch<Stateless> for Pausing {
+    fn command(&mut self, _: &Context<'_>, command: &[u8]) {
         self.commands.fetch_add(1, SeqCst);
-        wait_until("the pause ends", || command != b"pause" || !self.is_paused.load(SeqCst));
+        wait("the pause ends", || command != b"pause" || !self.is_paused.load(SeqCst));
         if command == b"slow" {
             thread::sleep(DELAY);
         }
-        Ok(())
-    }
-    fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
-        Ok(())
-    }
-    fn snapshot(&self, _: &mut dyn io::Write) -> io::Result<()> {
-        Ok(())
-    }
-    fn restore(&mut self, _: &mut dyn io::Read) -> io::Result<()> {
-        Ok(())
-    }
-    fn state_hash(&self) -> u64 {
-        0
     }
 }
 
@@ -65,7 +43,7 @@ fn expect(group: &mut Group, cause: &str, fault: impl FnOnce(&mut Group)) -> Vec
     let mut slow = Command::new(env!("CARGO_BIN_EXE_quorate"));
     slow.args(["slow", "--json", "--over", "700ms", "--since", &since]).arg(&group.folder);
     let mut lines: Vec<Value> = Vec::new();
-    wait_until(cause, || {
+    wait(cause, || {
         thread::sleep(Duration::from_millis(200));
         let output = slow.output().unwrap().stdout;
         lines = serde_json::Deserializer::from_slice(&output).into_iter().flatten().collect();
@@ -99,8 +77,11 @@ fn each_planted_delay_is_named_with_its_cause_alone() {
         ("timing.session_timeout_min_ms", "20000"),
         ("disk.stall_ms", "20000"),
     ];
-    let group = &mut Group::start_with("causes", 3, &set, |node| services[node].clone());
-    wait_until("a node leads", || group.leader().is_some());
+    let group = &mut Group::start_with("causes", 3, &set, |node| Watched {
+        service: Stateless,
+        watch: services[node].clone(),
+    });
+    wait("a node leads", || group.leader().is_some());
     let leader = group.leader().unwrap();
     let others: Vec<_> = (0..3).filter(|node| *node != leader).collect();
     let send = |group: &Group, command: &str| {
@@ -116,7 +97,7 @@ fn each_planted_delay_is_named_with_its_cause_alone() {
     let found = expect(group, "followers", |group| {
         during(&[0, 1].map(|at| &*services[others[at]].is_paused), || {
             send(group, "pause");
-            wait_until("they pause", || services.iter().all(|it| it.commands.load(SeqCst) == 3));
+            wait("they pause", || services.iter().all(|it| it.commands.load(SeqCst) == 3));
             entry = send(group, "quick");
         });
     });
@@ -124,7 +105,7 @@ fn each_planted_delay_is_named_with_its_cause_alone() {
 
     let found = expect(group, "command", |group| {
         entry = send(group, "slow");
-        wait_until("all have begun it", || services.iter().all(|it| it.commands.load(SeqCst) == 5));
+        wait("all have begun it", || services.iter().all(|it| it.commands.load(SeqCst) == 5));
         send(group, "waits while the followers apply it");
     });
     assert!(found.iter().all(|it| it["slow_entries"] == json!([entry, entry])), "{found:?}");

@@ -11,8 +11,9 @@ use quorate::service::Sequencer;
 use quorate::subscribe::{Start, Subscriber};
 
 use super::Served;
-use crate::browser::{Browser, http, poll};
+use crate::browser::{Browser, http};
 use crate::group::Group;
+use crate::group::polling::eventually;
 use crate::hosts::among_hosts;
 
 /// Passes on one request below `/node-0/` without that prefix, and drops any other.
@@ -59,7 +60,7 @@ fn console_under_a_path_prefix_shows_streams_and_subscribers() {
     let config = ClientConfig::of(&layers.check().unwrap());
     let mut subscriber = Subscriber::new(&config, Sequencer::STREAM, Start::Oldest).unwrap();
     let mut wait_for = |selector: &str, wanted: &str| {
-        poll(wanted, || {
+        eventually(wanted, || {
             while let Ok(Some(_)) = subscriber.recv(Duration::from_millis(20)) {}
             let text = browser.text(selector);
             if text.contains(wanted) { Ok(()) } else { Err(text) }
@@ -91,7 +92,8 @@ fn console_is_served_under_the_members_name() {
         ];
         group.start_node_with(0, &set);
         let status = |host| {
-            poll(host, || http(&address, "GET /", &[host], "").map_err(|e| e.to_string())).status
+            eventually(host, || http(&address, "GET /", &[host], "").map_err(|e| e.to_string()))
+                .status
         };
         assert_eq!((status("Host: db-0.test:7200"), status("Host: db-1.test:7200")), (200, 403));
     });

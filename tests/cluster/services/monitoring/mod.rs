@@ -11,8 +11,8 @@ mod systemd;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
+use crate::group::polling::every_ms;
 use crate::group::{Group, PATIENCE};
 
 /// Starts a group with an HTTP server on every node, and returns their addresses once all are ready.
@@ -60,14 +60,7 @@ fn get(address: &str, path: &str) -> Option<(u16, String)> {
 
 /// Polls until `attempt` succeeds.
 fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + 2 * PATIENCE;
-    loop {
-        match attempt() {
-            Ok(value) => return value,
-            Err(last) => assert!(Instant::now() < deadline, "waiting for {what}: {last}"),
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    every_ms(50).within(2 * PATIENCE).get(|| attempt().map_err(|last| format!("{what}: {last}")))
 }
 
 /// Polls until `path` answers with `status`, and returns the body.

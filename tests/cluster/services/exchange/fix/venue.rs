@@ -4,23 +4,19 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 use super::super::EXCHANGE;
 use super::super::gateway::open_market;
 use super::XML;
 use super::peer::{Peer, connect};
-use crate::group::{Group, PATIENCE};
+use crate::group::Group;
+use crate::group::polling::every_ms;
 
 pub(super) const PATIENT: &str = "cluster_timeout_s = 60";
 pub(super) const REPEATS: &str = "recognises_repeats = true";
 
-pub(super) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+pub(super) fn wait_until(what: &str, holds: impl FnMut() -> bool) {
+    every_ms(20).until(what, holds);
 }
 
 /// Dropping it sends SIGKILL.
