@@ -1,7 +1,7 @@
 //! What an idle client learns about its acknowledged commands when the leader changes.
 
+use super::client_rig::Library;
 use super::clients::network;
-use super::rig::Library;
 use super::runs::{client_settings, world};
 use super::{Faults, Node, TestNetwork, World, leadership, settings};
 use quorate_base::frame::levels::LEVEL_5;

@@ -1,6 +1,7 @@
 //! Tests of whole clusters of cores.
 
 mod batches;
+mod client_rig;
 mod clients;
 mod distance;
 mod forward;
@@ -17,7 +18,6 @@ mod order;
 mod overload;
 mod path_mtu;
 mod release;
-mod rig;
 mod roles;
 mod runs;
 mod stages;

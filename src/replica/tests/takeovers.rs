@@ -4,8 +4,8 @@ mod deadlines;
 
 use zerocopy::FromBytes;
 
+use super::client_rig::Library;
 use super::clients::network;
-use super::rig::Library;
 use super::runs::{LOSSY, client_settings, world};
 use super::{Faults, TestNetwork, World, address};
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
