@@ -187,7 +187,7 @@ fn run_on(args: &CapacityArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool,
         }
         // Retention follows a snapshot, so it shows that the round paid for both.
         if args.retain.is_some() && case.kept_whole_log {
-            let why = "retention deleted nothing during a round; raise --warm-up-ms or --seconds";
+            let why = "retention deleted nothing during a round; raise --seconds";
             validity.add(format!("{}: {why}", case.name()));
         }
         if case.rounds.iter().any(|(_, times, _)| times.count() == 0) {

@@ -93,8 +93,8 @@ impl Group {
             let socket = group.layers_of(number).check()?.node.admin_socket.clone();
             let admin_socket = socket.strip_prefix(group.dir()).unwrap_or(&socket).to_owned();
             let copy = fleet.is_remote().then(|| host.make_dir(dir)).transpose()?;
-            let hot = host.make_memory_dir()?;
-            group.homes.push(Home { program: program.clone(), copy, hot, admin_socket });
+            let in_memory = host.make_memory_dir()?;
+            group.homes.push(Home { program: program.clone(), copy, hot: in_memory, admin_socket });
             for name in [&config_name(number), &format!("node-{number}.pem"), "group.key"] {
                 group.send_file(number, name)?;
             }

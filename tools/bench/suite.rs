@@ -213,7 +213,7 @@ fn run_step(
     step: Step,
     length: Duration,
     dir: &Path,
-    stop: &AtomicBool,
+    interrupted: &AtomicBool,
 ) -> Result<Measured, Failure> {
     let failed = |error: std::io::Error| Failure::file(dir, error);
     if dir.exists() {
@@ -226,7 +226,7 @@ fn run_step(
     command.arg("--dir").arg(step.data_dir(&args.dir)).arg("--out").arg(dir);
     command.args(args.fleet.to_words());
     command.stdout(File::create(dir.join("run.txt")).map_err(failed)?);
-    wait_for_run(command.spawn().map_err(Failure::host("starting a run"))?, stop)?;
+    wait_for_run(command.spawn().map_err(Failure::host("starting a run"))?, interrupted)?;
     Measured::read(dir)
 }
 

@@ -132,6 +132,12 @@ fn aged_log_gives_the_answers_of_the_whole_log_or_says_what_is_missing() {
     let report = drive(LEDGER.command(), &group, &replay, [archived, ACCOUNTS - archived]);
     assert!(report["log_begins"].is_null(), "{report}");
     let replay = format!("{target} --speed 100x --credentials {}", other.path().display());
+    // Without the last segment's seals, nothing in the archive shows that its end has committed.
+    let segments = fs::read_dir(group.path().join("archive")).unwrap();
+    let last = segments.map(|file| file.unwrap().path()).max().unwrap();
+    let mut bytes = fs::read(&last).unwrap();
+    bytes[1024..2048].fill(0);
+    fs::write(last, bytes).unwrap();
     drive(LEDGER.command(), &group, &format!("{replay} --replay archive"), [0, archived]);
     let replay = format!("{replay} --replay backups/late");
     let report = drive(LEDGER.command(), &group, &replay, [0, ACCOUNTS - archived]);

@@ -51,7 +51,8 @@ impl Encodings {
             let is_wanted = name.is_none_or(|name| term.may_be_named(name));
             match shape {
                 Shape::Type(key) => {
-                    if seen.insert((key, is_wanted)) {
+                    let is_new = seen.insert((key, is_wanted));
+                    if is_new {
                         open.extend(schema.types.get(key).map(|old| (old, name)));
                         open.extend(schema.changed.get(key).map(|(_, new, _)| (new, name)));
                     }
