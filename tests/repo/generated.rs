@@ -35,6 +35,23 @@ fn status_page_is_current() {
 }
 
 #[test]
+fn a_metric_on_the_status_page_reads_the_key_of_its_row() {
+    let source = read("src/runtime/http/metrics.rs");
+    let page = read("docs/reference/status.md");
+    let rows: Vec<_> = page.lines().filter_map(|row| row.split_once("Metric: `quorate_")).collect();
+    assert!(!rows.is_empty(), "the status page names no metric");
+    for (before, after) in rows {
+        let key = before.split('`').nth(1).unwrap();
+        let name = format!("\"{}\",", after.split('`').next().unwrap());
+        let mut calls = source.split(".metric(").map(str::trim_start);
+        let call = calls.find(|call| call.starts_with(&name)).unwrap_or_default();
+        let statement = call.split(";\n").next().unwrap().trim_end_matches([')', '"']);
+        let field = statement.rsplit(['.', '"', '(']).next();
+        assert_eq!(field, key.rsplit('.').next(), "the metric {name} does not read {key}");
+    }
+}
+
+#[test]
 fn limits_page_is_current() {
     let page = read("docs/reference/limits.md");
     let paths: Vec<_> = files("src", "rs").iter().map(|file| relative(file)).collect();

@@ -277,9 +277,9 @@ shared_words! {
     last_term,
     /// When this follower last heard its leader, on this machine's monotonic clock (core).
     leader_heard,
-    /// Sessions open (core).
+    /// Sessions open. Metric: `quorate_sessions` (core).
     sessions,
-    /// Commands applied (core).
+    /// Commands applied. Metric: `quorate_commands_total` (core).
     commands_applied,
     /// Commands refused for overload (core).
     back_pressure,
@@ -299,7 +299,7 @@ shared_words! {
     naks_sent,
     /// Retransmission requests received (core).
     naks_received,
-    /// Retransmissions (core).
+    /// Retransmissions. Metric: `quorate_repairs_sent_total` (core).
     repairs_sent,
     /// Duplicate log bytes received (core).
     bytes_duplicate,
@@ -343,7 +343,7 @@ shared_words! {
     segments_blocked,
     /// Datagrams forwarded between the leader and clients that cannot reach it (core).
     forwarded,
-    /// Local reads answered (core).
+    /// Local reads answered. Metric: `quorate_local_reads_total` (core).
     local_answers,
     /// Local reads refused because the node is behind, or has no room (core).
     local_refusals,
@@ -403,11 +403,11 @@ shared_words! {
     core_clock,
     /// On a follower, the highest commit position that its leader has sent; otherwise 0 (core).
     leader_commit,
-    /// Queries on which the service panicked (core).
+    /// Queries on which the service panicked. Metric: `quorate_query_panics_total` (core).
     query_panics,
-    /// Pending timers of the service (core).
+    /// Pending timers of the service. Metric: `quorate_timers_pending` (core).
     timers_pending,
-    /// Timers that were rolled back (core); acquire/release.
+    /// Timers that were rolled back. Metric: `quorate_timer_failures_total` (core); acquire/release.
     timer_failures,
     /// The id of the last such timer (core).
     failed_timer,
@@ -437,29 +437,33 @@ shared_words! {
     longest_cycle_first,
     /// The last of them (core).
     longest_cycle_last,
-    /// Service events that are not finished (core).
+    /// Service events that are not finished. Metric: `quorate_service_events_waiting` (core).
     events_waiting,
-    /// Failed attempts of this process to handle a service event (core).
+    /// Failed attempts of this process to handle a service event.
+    /// Metric: `quorate_service_event_failures_total` (core).
     event_failures,
-    /// Calls that this process has given up (core).
+    /// Calls that this process has given up. Metric: `quorate_calls_given_up_total` (core).
     calls_given_up,
-    /// Results of calls that were rejected, reported as Q-1510 (core); acquire/release.
+    /// Results of calls that were rejected, reported as Q-1510.
+    /// Metric: `quorate_call_results_rejected_total` (core); acquire/release.
     results_rejected,
     /// The event number of the last such result (core).
     rejected_result,
     /// Its rejection code (core).
     rejected_result_code,
-    /// 1 while the leader is offered more commands than its service applies (core).
+    /// 1 while the leader is offered more commands than its service applies.
+    /// Metric: `quorate_overloaded` (core).
     overloaded,
     /// The most commands that a session may have unanswered, if its client asks for that many (core).
     session_in_flight_limit,
-    /// Calls that wait for an operator after a recovery (core).
+    /// Calls that wait for an operator after a recovery. Metric: `quorate_calls_held` (core).
     calls_held,
     /// 1 while new calls are held too (core).
     holds_calls,
     /// On a leader, how long the first due timer has waited for room in the queue of service events, ms (core).
     timers_waiting_ms,
-    /// 1 while a session or the timers wait for room in the queue of service events (core).
+    /// 1 while a session or the timers wait for room in the queue of service events.
+    /// Metric: `quorate_service_events_backlogged` (core).
     events_backlogged,
     ;
     /// A leader's record of each peer; empty on other nodes (core).

@@ -46,7 +46,7 @@ pub struct Status {
     pub role: Role,
     /// The current generation.
     pub generation: String,
-    /// The current term.
+    /// The current term. Metric: `quorate_term`.
     pub term: u64,
     /// The target of the running leadership transfer.
     pub handing_to: Option<u16>,
@@ -55,7 +55,7 @@ pub struct Status {
     pub standing: VoterStatus,
     /// The current durability levels.
     pub durability: Durability,
-    /// The last applied entry.
+    /// The last applied entry. Metric: `quorate_applied_sequence`.
     pub sequence: u64,
     /// Positions in the log.
     pub positions: Positions,
@@ -73,6 +73,7 @@ pub struct Status {
     /// The leader's id, or null if none is heard.
     pub leader: Option<u16>,
     /// On a leader, whether it hears a quorum. Elsewhere, whether the node hears a leader.
+    /// Metric: `quorate_has_quorum`.
     pub quorum: bool,
     /// When `quorum`, `leader` or `term` last changed.
     pub since: String,
@@ -93,7 +94,7 @@ pub struct Status {
     pub catch_up: CatchUp,
     /// What the node keeps of its log.
     pub retention: Retention,
-    /// The resident memory of the process.
+    /// The resident memory of the process. Metric: `quorate_resident_memory_bytes`.
     pub memory_bytes: Option<u64>,
     /// The disk of the data directory.
     pub disk: Disk,
@@ -151,9 +152,9 @@ impl<'de> Deserialize<'de> for Status {
 objects! {
     /// Totals since the node started.
     struct Elections {
-        /// New terms that the node took part in.
+        /// New terms that the node took part in. Metric: `quorate_elections_total`.
         terms: u64,
-        /// Terms in which it saw a leader.
+        /// Terms in which it saw a leader. Metric: `quorate_leader_changes_total`.
         leaders: u64,
     }
 
@@ -180,7 +181,7 @@ objects! {
     struct Health {
         /// Whether `/healthz` succeeds.
         alive: bool,
-        /// Whether `/readyz` succeeds.
+        /// Whether `/readyz` succeeds. Metric: `quorate_ready`.
         ready: bool,
         /// Why the node is not alive or not ready.
         problems: Vec<String>,
@@ -216,7 +217,7 @@ objects! {
     struct Upgrade {
         /// `not_finalized`, `finalizing`, `finalized`, or `unknown` before the first entry is applied.
         state: UpgradeState,
-        /// The feature level that the log uses.
+        /// The feature level that the log uses. Metric: `quorate_feature_level`.
         feature_level: u64,
         /// The highest feature level of this release.
         newest_level: u64,
@@ -349,19 +350,20 @@ objects! {
         /// The last failure.
         failure: Option<String>,
         /// The log that the snapshot thread has yet to replay.
+        /// Metric: `quorate_snapshot_backlog_bytes`.
         backlog_bytes: u64,
         /// On a leader, the member for whose snapshots it has slowed commands in the last 5 s.
         slowed_by: Option<u16>,
     }
 
     struct Snapshot {
-        /// Its position in the log.
+        /// Its position in the log. Metric: `quorate_snapshot_position_bytes`.
         position: u64,
         /// Its last entry.
         sequence: u64,
         /// The state hash at that entry.
         state_hash: String,
-        /// Its size.
+        /// Its size. Metric: `quorate_snapshot_size_bytes`.
         bytes: u64,
     }
 
@@ -424,7 +426,7 @@ objects! {
     struct Disk {
         /// `good`, `low`, `full` or `stalled`.
         state: String,
-        /// The free space of the file system.
+        /// The free space of the file system. Metric: `quorate_disk_free_bytes`.
         free_bytes: Option<u64>,
         /// True while no segment can be allocated.
         segments_blocked: bool,
@@ -437,6 +439,7 @@ objects! {
         /// Always 0.
         io_uring_batches: u64,
         /// The free inodes of the file system, if it has a fixed number.
+        /// Metric: `quorate_disk_free_inodes`.
         free_inodes: Option<u64>,
         /// Why no segment can be allocated.
         allocation_error: Option<String>,
@@ -446,17 +449,17 @@ objects! {
 
     /// The output server. All but `connected` and `stalled` are totals since the node started.
     struct Subscribers {
-        /// Subscribers that are connected now.
+        /// Subscribers that are connected now. Metric: `quorate_subscribers`.
         connected: u64,
         /// The most subscribers that the node accepts.
         limit: u64,
-        /// Connected subscribers that do not read.
+        /// Connected subscribers that do not read. Metric: `quorate_subscribers_stalled`.
         stalled: u64,
         /// Logins since the node started.
         logins: u64,
         /// Refusals since the node started.
         refusals: u64,
-        /// Messages sent since the node started.
+        /// Messages sent since the node started. Metric: `quorate_subscriber_messages_total`.
         messages: u64,
         /// The totals of the `MoldUDP64` publisher.
         mold: Mold,
@@ -466,11 +469,12 @@ objects! {
     struct OutputHistory {
         /// `complete`, `filling`, or `lost` if no member has the rest.
         state: String,
-        /// Messages that the node lacks.
+        /// Messages that the node lacks. Metric: `quorate_output_missing_messages`.
         missing: u64,
-        /// Missing messages that no member has.
+        /// Missing messages that no member has. Metric: `quorate_output_lost_messages`.
         lost: u64,
         /// Missing messages that the node has restored.
+        /// Metric: `quorate_output_filled_messages_total`.
         filled: u64,
     }
 
@@ -532,6 +536,7 @@ objects! {
     /// Counts of the rows that `quorate names list` shows.
     struct SessionNames {
         /// The rows that wait for `quorate names keep` or `quorate names end`.
+        /// Metric: `quorate_names_suspended`.
         suspended: u64,
         /// The rows whose owner is unknown, because they have not been opened since an upgrade.
         unowned: u64,
@@ -611,13 +616,13 @@ objects! {
         last_round: Option<ScrubRound>,
         /// Completed rounds.
         rounds: u64,
-        /// Corruptions found.
+        /// Corruptions found. Metric: `quorate_corruptions_total`.
         found: u64,
-        /// Files that are corrupt now.
+        /// Files that are corrupt now. Metric: `quorate_corrupt_files`.
         flawed_files: usize,
         /// Descriptions of up to 16 of them.
         flaws: Vec<String>,
-        /// Segments that were repaired.
+        /// Segments that were repaired. Metric: `quorate_segment_repairs_total`.
         repaired: u64,
         /// Bytes fetched from other members for those repairs.
         taken_bytes: u64,

@@ -15,6 +15,7 @@ use quorate_journal::output::Margin;
 use quorate_machine::service::fix_acceptor::Row;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
+const STATUS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/status.md");
 const END_OF_TABLES: &str = "<!-- End of the generated tables -->";
 
 /// The first metric of each section, and the section's heading.
@@ -86,7 +87,10 @@ fn served() -> String {
     outage::render(&vitals) + &metrics::render(&sample, &refusals, Some(expiry))
 }
 
+/// A metric that equals a status key shares the row of that key, and is only named here.
 fn tables(served: &str) -> String {
+    let status_page = fs::read_to_string(STATUS_PAGE).unwrap();
+    let mut shared = Vec::new();
     let mut text = String::new();
     for metric in served.split("# HELP ").skip(1) {
         let mut lines = metric.lines();
@@ -96,9 +100,14 @@ fn tables(served: &str) -> String {
             writeln!(text, "\n## {heading}\n\n| Metric | Type | Labels | Meaning |").unwrap();
             text.push_str("|---|---|---|---|\n");
         }
-        writeln!(text, "| `{name}` | {kind} | {} | {help} |", labels(lines)).unwrap();
+        if status_page.contains(&format!("Metric: `{name}`")) {
+            shared.push(format!("`{name}`"));
+        } else {
+            writeln!(text, "| `{name}` | {kind} | {} | {help} |", labels(lines)).unwrap();
+        }
     }
-    text
+    shared.sort_unstable();
+    format!("\n{}.\n{text}", shared.join(",\n"))
 }
 
 /// The labels of a metric's series. A label with several values has a fixed set, which is listed.
