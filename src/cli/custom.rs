@@ -146,8 +146,8 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
                 start(config, events)
             }),
         });
-        super::program::set_custom();
-        super::program::set_version(&version);
+        quorate_data::program::set_custom();
+        quorate_data::program::set_version(&version);
         super::run(&|_: &GroupSettings| factory(), handler, messages, &|| {
             Some(Probe::new(Box::new(factory())))
         })

@@ -1,51 +1,45 @@
 //! The `quorate` command line. Each subcommand has a file with its `Args` and its `run`.
 //! This crate is internal to `quorate`. Its interface is not part of the compatibility promise.
+//!
+//! The release profile does not optimise it, so work for each command or entry belongs in `quorate-data`.
 
 #![forbid(unsafe_code)]
 
-mod admin;
 mod builds;
 mod cluster;
 pub mod custom;
-mod data;
-mod demo;
 mod drill;
 mod edge;
 mod fix;
-mod flags;
-pub mod follow;
 mod install;
-pub mod launcher;
-mod layout;
-mod planted;
-mod program;
 mod security;
 mod tools;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use quorate_data::program::Program;
+use quorate_data::{
+    backup, demo, program, query, replay, restore, schema, send, set_aside, subscribe, tail,
+};
 use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;
 use quorate_runtime::terminal::help::{self, Completions, Groups, Manual};
+use quorate_tools::codec::Codec;
 
+pub use quorate_data::{follow, launcher};
 #[cfg(feature = "sim")]
 use quorate_sim::command as simulate;
 pub use quorate_tools::failure;
 
 use self::cluster::service_events::NewHandler;
 use self::cluster::{
-    calls, config, doctor, health, init, members, node, readdress, recover, rejoin, restart, set,
-    site, skip, status, stop, transfer, upgrade,
-};
-use self::data::codec::Codec;
-use self::data::{
-    backup, events, query, replay, restore, schema, send, set_aside, snapshot, subscribe, tail,
+    calls, config, doctor, events, health, init, members, node, readdress, recover, rejoin,
+    restart, set, site, skip, snapshot, status, stop, transfer, upgrade,
 };
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::Failure;
-use self::program::Program;
 use self::security::{cert, identity, key, names, operator, rotate};
 
 const GROUPS: Groups = &[
@@ -280,7 +274,7 @@ mod tests {
 
     #[test]
     fn version_names_the_program_and_the_release() {
-        super::program::set_version("2.4.1");
+        quorate_data::program::set_version("2.4.1");
         let expected = format!("quorate 2.4.1 (quorate {})\n", env!("CARGO_PKG_VERSION"));
         assert_eq!(super::Cli::command().render_version(), expected);
     }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_data::flags::ConfigFlags;
 use quorate_machine::testing::probe::Probe;
 use quorate_tools::bench::{drive, page, stop_on_signal};
 use quorate_tools::codec::Codec;
@@ -11,7 +12,6 @@ use quorate_tools::program::OWN_CODEC;
 use quorate_tools::slow;
 
 use crate::failure::Outcome;
-use crate::flags::ConfigFlags;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Tool {

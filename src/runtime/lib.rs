@@ -1,54 +1,22 @@
-//! The threads of a node, an edge and a FIX gateway, and what wires them together.
+//! The threads of a node and a FIX gateway, and what wires them together.
 //! This crate is internal to `quorate`. Its interface is not part of the compatibility promise.
 
 #![forbid(unsafe_code)]
 #![allow(missing_docs, clippy::missing_errors_doc)] // most items are public only for other crates
 
-pub mod admin;
 pub mod calls;
-mod catch_up_rate;
-pub mod doctor;
-mod edge;
 pub mod engine;
 pub mod erased;
 #[cfg(feature = "fix")]
 pub mod fix;
-#[cfg(feature = "http")]
-pub(crate) mod http;
 pub mod messages;
 pub mod node;
 pub(crate) mod subscription;
-mod telemetry;
-pub mod terminal;
 
-pub use admin::channel::{ask_leader, with_the_leader};
-pub use admin::client::AdminError;
-pub use admin::socket::{ask, ask_value};
-pub use admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
-#[doc(hidden)]
-pub use admin::{members, status};
-pub use edge::agent::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes, run_plain_edge};
-pub use edge::api::admin::{LocationCaller, LocationError, location_order};
-pub use edge::api::client::LocationClient;
-pub use edge::api::client_credentials::{ClientOptions, make_client, make_client_with_nodes};
-pub use edge::api::format::{charge_text, write_incidents, write_locations};
-pub use edge::api::requests::{ClientEnd, LocationRequest, ModuleListener, RequestEnd};
-#[doc(hidden)]
-pub use edge::api::views as location_views;
-pub use edge::api::views::{locations_json, record_json};
-pub use edge::guard::{AskError, GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
-pub use edge::net::secret::{check_location_secret, draw_location_secret};
-#[cfg(feature = "main")]
-pub use edge::supervisor::{DriverPaths, check_drivers};
-pub use edge::supervisor::{
-    LocationModule, ModuleContext, OwnModules, SupervisorOptions, run_crew,
-};
 pub use engine::{
     Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, MemberChange,
     SnapshotInfo,
 };
-#[cfg(feature = "http")]
-pub use http::edge::run_edge_with_https;
 pub use node::control::cluster::membership::{member_json, members_json};
 pub use node::control::{Ended, SourceError};
 pub use node::{Node, NodeError, NodeOptions, state_limits};
@@ -71,12 +39,47 @@ pub use quorate_host::security::key_file::{draw_secret, write_public, write_secr
 pub use quorate_host::subscription::async_subscriber::AsyncSubscriber;
 pub use quorate_host::subscription::subscriber::{Message, Subscriber};
 pub use quorate_host::{config, environment, idle};
+pub use quorate_ops::admin::channel::{ask_leader, with_the_leader};
+pub use quorate_ops::admin::client::AdminError;
+pub use quorate_ops::admin::socket::{ask, ask_value};
+pub use quorate_ops::admin::upgrade::{
+    EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus,
+};
+#[doc(hidden)]
+pub use quorate_ops::admin::{members, status};
+pub use quorate_ops::edge::agent::{
+    EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes, run_plain_edge,
+};
+pub use quorate_ops::edge::api::admin::{LocationCaller, LocationError, location_order};
+pub use quorate_ops::edge::api::client::LocationClient;
+pub use quorate_ops::edge::api::client_credentials::{
+    ClientOptions, make_client, make_client_with_nodes,
+};
+pub use quorate_ops::edge::api::format::{charge_text, write_incidents, write_locations};
+pub use quorate_ops::edge::api::requests::{
+    ClientEnd, LocationRequest, ModuleListener, RequestEnd,
+};
+#[doc(hidden)]
+pub use quorate_ops::edge::api::views as location_views;
+pub use quorate_ops::edge::api::views::{locations_json, record_json};
+pub use quorate_ops::edge::guard::{
+    AskError, GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard,
+};
+pub use quorate_ops::edge::net::secret::{check_location_secret, draw_location_secret};
 #[cfg(feature = "main")]
-pub use telemetry::event_page::EventPage;
-pub use telemetry::event_reader::EventReader;
-pub use telemetry::liveness;
-pub use telemetry::slow_files::{Held, SlowRecord};
-pub use telemetry::{counters, event_sink as events, stages};
+pub use quorate_ops::edge::supervisor::{DriverPaths, check_drivers};
+pub use quorate_ops::edge::supervisor::{
+    LocationModule, ModuleContext, OwnModules, SupervisorOptions, run_crew,
+};
+#[cfg(feature = "http")]
+pub use quorate_ops::http::edge::run_edge_with_https;
+#[cfg(feature = "main")]
+pub use quorate_ops::telemetry::event_page::EventPage;
+pub use quorate_ops::telemetry::event_reader::EventReader;
+pub use quorate_ops::telemetry::liveness;
+pub use quorate_ops::telemetry::slow_files::{Held, SlowRecord};
+pub use quorate_ops::telemetry::{counters, event_sink as events, stages};
+pub use quorate_ops::{admin, doctor, terminal};
 
 #[doc(hidden)]
 pub use self::{

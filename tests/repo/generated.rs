@@ -12,7 +12,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 #[test]
 fn status_page_is_current() {
-    let types = read("src/runtime/admin/status.rs") + &read("src/runtime/admin/sites.rs");
+    let types = read("src/ops/admin/status.rs") + &read("src/ops/admin/sites.rs");
     let mut keys = String::from("| Key | Meaning |\n|---|---|\n");
     write_keys(&mut keys, &types, "Status", "", &mut BTreeMap::new());
 
@@ -27,7 +27,7 @@ fn status_page_is_current() {
     }
 
     let page = read("docs/reference/status.md");
-    let page = with_table(&page, "src/runtime/admin/status.rs", &keys);
+    let page = with_table(&page, "src/ops/admin/status.rs", &keys);
     assert_current(
         "docs/reference/status.md",
         &with_table(&page, "src/base/link/counters.rs", &counters),
@@ -36,7 +36,7 @@ fn status_page_is_current() {
 
 #[test]
 fn a_metric_on_the_status_page_reads_the_key_of_its_row() {
-    let source = read("src/runtime/http/metrics.rs");
+    let source = read("src/ops/http/metrics.rs");
     let page = read("docs/reference/status.md");
     let rows: Vec<_> = page.lines().filter_map(|row| row.split_once("Metric: `quorate_")).collect();
     assert!(!rows.is_empty(), "the status page names no metric");

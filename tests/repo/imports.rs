@@ -6,7 +6,8 @@ use super::source::Source;
 fn root_of(name: &str) -> Vec<&str> {
     match name {
         "base" | "machine" | "lib" | "main" => vec![],
-        "host" => vec!["runtime"],
+        "data" => vec!["cli"],
+        "host" | "ops" => vec!["runtime"],
         _ => vec![name],
     }
 }

@@ -13,6 +13,7 @@ const FOLDERS: &[&str] = &[
     "src/stream",
     "src/edge",
     "src/sim",
+    "src/ops",
     "src/runtime",
     "src/io",
     "src/client",

@@ -1,4 +1,4 @@
-//! The order of the folders in `src/host` and `src/runtime`, and the absence of import cycles among handlers.
+//! The order of the folders in `src/host`, `src/ops` and `src/runtime`, and the absence of import cycles among handlers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,13 +88,13 @@ fn cycles(sources: &[Source], folder: &str) -> Vec<String> {
 #[test]
 fn runtime_folders_import_only_lower_folders() {
     let found: Vec<_> =
-        sources(&["src/host", "src/runtime"]).iter().flat_map(upward_imports).collect();
+        sources(&["src/host", "src/ops", "src/runtime"]).iter().flat_map(upward_imports).collect();
     assert!(found.is_empty(), "imports against the order:\n{}", found.join("\n"));
 }
 
 #[test]
 fn handlers_have_no_import_cycles() {
-    let sources = sources(&["src/runtime"]);
+    let sources = sources(&["src/ops", "src/runtime"]);
     for folder in HANDLERS {
         let found = cycles(&sources, folder);
         assert!(found.is_empty(), "import cycles in {folder}:\n{}", found.join("\n"));
@@ -103,7 +103,7 @@ fn handlers_have_no_import_cycles() {
 
 #[test]
 fn upward_imports_and_cycles_are_found() {
-    let admin = |text| upward_imports(&Source::of("src/runtime/admin/client.rs", text)).len();
+    let admin = |text| upward_imports(&Source::of("src/ops/admin/client.rs", text)).len();
     assert_eq!(admin("use super::status::Status;\nuse quorate_host::names::Endpoint;"), 0);
     assert_eq!(admin("use crate::{telemetry::counters, node::Node};"), 1);
     assert_eq!(admin("fn f() -> super::super::node::Node {}"), 1);

@@ -10,6 +10,8 @@ use std::{env, fs, io};
 
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::text::escape;
+use quorate_data::admin::Admin;
+use quorate_data::flags::ConfigFlags;
 use quorate_host::config::Settings;
 use quorate_runtime::admin::protocol::response::RestartCheck;
 use quorate_runtime::node::process::{Running, Successor, Task, Verdict};
@@ -21,9 +23,7 @@ use super::file::{checksum, is_running, own_checksum};
 use super::store::Builds;
 use super::table::Event;
 use super::{OWN_PROGRAM, gateway, start_deadline};
-use crate::admin::Admin;
 use crate::failure::Failure;
-use crate::flags::ConfigFlags;
 
 /// The file at the path from which this process was started, or one of the builds of an installed node.
 pub(crate) struct NextProgram {

@@ -6,6 +6,7 @@ use std::env;
 use std::os::unix::fs::MetadataExt;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_data::flags::ConfigFlags;
 use quorate_io::net::peer::Peer;
 use quorate_io::process::{become_user, confine};
 
@@ -15,7 +16,6 @@ use super::file::is_same_build;
 use super::store::Builds;
 use super::table::Event;
 use crate::failure::{Failure, print_line};
-use crate::flags::ConfigFlags;
 
 fn find(config: &ConfigFlags) -> Result<Builds, Failure> {
     let file = config.file(None)?;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
+use quorate_data::program;
 use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::status::Build;
 
 use super::file::{checksum, checksum_text, edition, own_checksum};
 use super::store::Builds;
-use crate::program;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// An unoptimised program takes half a second for its checksum, which a test's nodes should not pay.

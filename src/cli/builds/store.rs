@@ -19,12 +19,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use quorate_data::layout::{self, CONFIG_DIR};
 use quorate_io::net::peer::Peer;
 
 use super::OWN_PROGRAM;
 use super::file::{edition, is_running, is_same_build};
 use super::table::{Event, Facts, Slot, State};
-use crate::layout::{self, CONFIG_DIR};
 
 pub(crate) const SERVING: &str = "serving";
 const PREVIOUS: &str = "previous";

@@ -8,6 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_base::text::escape;
+use quorate_data::admin::Admin;
+use quorate_data::flags::ConfigFlags;
 use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::terminal::complain;
 
@@ -16,9 +18,7 @@ use super::file::is_running;
 use super::next_program::Checked;
 use super::store::Builds;
 use super::table::Event;
-use crate::admin::Admin;
 use crate::failure::Failure;
-use crate::flags::ConfigFlags;
 
 /// How long a new build must be synced. The members compare their states about once a second.
 pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(2);

@@ -4,6 +4,8 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use quorate_data::admin::{Admin, NodeFlags};
+use quorate_tools::codec::Codec;
 use serde_json::{Value, json};
 
 use quorate_base::error::EXIT_DONE;
@@ -18,8 +20,6 @@ use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::{Hex, Request};
 use quorate_runtime::terminal::{complain, with_stdout};
 
-use crate::admin::{Admin, NodeFlags};
-use crate::data::codec::Codec;
 use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

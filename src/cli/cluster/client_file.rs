@@ -6,6 +6,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use quorate_base::text::escape;
+use quorate_data::admin::Admin;
+use quorate_data::flags::{ConfigFlags, directory};
+use quorate_data::program::Program;
 use quorate_host::config::Settings;
 use quorate_host::config::inherit::data_addresses;
 use quorate_host::security::credential::Credential;
@@ -17,10 +20,7 @@ use quorate_runtime::{ClientConfig, Trust, read_keys, write_public, write_secret
 use quorate_stream::auth::keys::{KeyKind, Keyring};
 use serde_json::{Value, json};
 
-use crate::admin::Admin;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::{ConfigFlags, directory};
-use crate::program::Program;
 use crate::security::identity;
 
 const CLIENT_FILE: &str = "client.toml";

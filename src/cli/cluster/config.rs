@@ -3,6 +3,8 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use quorate_data::flags::ConfigFlags;
+use quorate_data::program::{Program, is_custom};
 use serde_json::json;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
@@ -18,8 +20,6 @@ use quorate_stream::auth::keys::Encryption;
 
 use super::config_files::{self, Findings};
 use crate::failure::Outcome;
-use crate::flags::ConfigFlags;
-use crate::program::{Program, is_custom};
 
 /// Check or show a configuration, or describe all keys
 #[derive(clap::Subcommand)]
@@ -126,7 +126,7 @@ fn check(args: &FileArgs, program: &dyn Program) -> u8 {
 /// data, only a near miss of a built-in name counts as a mistake.
 fn is_plausible_service(settings: &Settings) -> bool {
     let name = settings.service_name();
-    match crate::data::local_node::stored_service(settings) {
+    match quorate_data::local_node::stored_service(settings) {
         Some(owner) => owner == name,
         None => SERVICES.iter().all(|built_in| spelling::distance(name, built_in) > 1),
     }

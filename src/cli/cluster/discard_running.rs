@@ -4,16 +4,16 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_data::admin::Admin;
+use quorate_data::confirmation::Confirmation;
+use quorate_data::discard::LONGER_LOG;
+use quorate_data::since_fork;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::recovery::SurplusState;
 use quorate_runtime::terminal::with_stdout;
 use serde_json::{Value, json};
 
-use super::confirmation::Confirmation;
-use super::discard::LONGER_LOG;
-use super::since_fork;
-use crate::admin::Admin;
 use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

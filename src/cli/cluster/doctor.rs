@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_data::flags::ConfigFlags;
 use quorate_host::config::units;
 use quorate_runtime::doctor::{DoctorOptions, examine};
 use quorate_runtime::terminal::with_stdout;
 
 use crate::failure::{Failure, Outcome};
-use crate::flags::ConfigFlags;
 
 /// Check this host and its connections to the other members
 ///

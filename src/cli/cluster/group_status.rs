@@ -6,6 +6,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
+use quorate_data::admin::{Admin, Target};
+use quorate_data::unanswered::Unanswered;
 use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::group::{GroupStatus, MemberRow, Observation};
 use quorate_runtime::admin::protocol::{Refusal, Request, Route};
@@ -14,8 +16,6 @@ use quorate_runtime::status::{Build, Role, Status};
 use quorate_runtime::terminal::{Screen, with_stdout};
 use serde_json::{Value, json};
 
-use super::status::Unanswered;
-use crate::admin::{Admin, Target};
 use crate::failure::{Failure, Outcome};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{counted, escape};
+use quorate_data::admin::{NodeFlags, Target};
 use quorate_host::config::units;
 use quorate_runtime::AdminError;
 use quorate_runtime::status::{Health, OutputHistory};
 use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
-use crate::admin::{NodeFlags, Target};
 use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -11,6 +11,10 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{GroupId, NodeId};
+use quorate_data::copy_settings::recorded;
+use quorate_data::flags::{SetFlags, directory};
+use quorate_data::free_ports::free_ports;
+use quorate_data::program::is_custom;
 use quorate_host::config::{
     Bootstrap, BootstrapMember, SERVICES, TransportKind, certificate_name, service, write_members,
 };
@@ -22,12 +26,8 @@ use quorate_runtime::{Authority, Endpoint, draw_key, draw_secret};
 use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
 
 use super::delta_control;
-use super::free_ports::free_ports;
 use super::member_file::{self, ListedNode, MemberFileError};
-use crate::drill::start::recorded;
 use crate::failure::{Failure, Outcome};
-use crate::flags::{SetFlags, directory};
-use crate::program::is_custom;
 use crate::security::cert::DAYS;
 
 /// Create the configuration files, keys and certificates of a new cluster

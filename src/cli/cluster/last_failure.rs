@@ -5,13 +5,12 @@ use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::time::SystemTime;
 
+use quorate_data::lock::is_locked;
 use quorate_host::config::Settings;
 use quorate_io::disk::host_files::EVENTS_NAME;
 use quorate_io::disk::links;
 use quorate_runtime::node::process::announce_failure;
 use serde_json::Value;
-
-use super::stop::is_locked;
 
 const FILE_NAME: &str = ".restart-failure";
 const EVENT_BYTES_MAX: u64 = 64 * 1024;

@@ -12,6 +12,7 @@ use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::{SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
+use quorate_data::admin::{Admin, NodeFlags};
 use quorate_host::config::inherit::underived_keys;
 use quorate_host::config::{ConfigBuilder, joining_file, priority, units};
 use quorate_runtime::Endpoint;
@@ -22,7 +23,6 @@ use quorate_runtime::members::{Member, Members};
 use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
-use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -89,7 +89,7 @@ enum Change {
         #[arg(long)]
         again: bool,
         /// Write a configuration file for the new node, based on this node's, into this directory
-        #[arg(long, value_name = "DIR", value_parser = crate::flags::directory())]
+        #[arg(long, value_name = "DIR", value_parser = quorate_data::flags::directory())]
         dir: Option<PathBuf>,
     },
     /// Make an observer a voter, once it has all committed entries

@@ -1,17 +1,14 @@
 //! Subcommands that create, run, inspect and change a cluster.
 
-mod accept_loss;
 pub(crate) mod calls;
 mod client_file;
 pub(crate) mod config;
 pub(crate) mod config_files;
-pub(crate) mod confirmation;
 pub(crate) mod delta_control;
 mod delta_profile;
-pub(crate) mod discard;
 mod discard_running;
 pub(crate) mod doctor;
-pub(crate) mod free_ports;
+pub(crate) mod events;
 pub(crate) mod group_status;
 pub(crate) mod health;
 pub(crate) mod init;
@@ -20,7 +17,6 @@ pub(crate) mod member_file;
 pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod readdress;
-mod rebuild;
 pub(crate) mod recover;
 mod recover_running;
 pub(crate) mod rejoin;
@@ -28,9 +24,9 @@ pub(crate) mod restart;
 pub(super) mod service_events;
 pub(crate) mod set;
 mod shell;
-pub(crate) mod since_fork;
 pub(crate) mod site;
 pub(crate) mod skip;
+pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod stop;
 mod systemd;

@@ -3,8 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_data::build_check::{self, Unproven};
+use quorate_data::flags::ConfigFlags;
+use quorate_data::lock::is_locked;
+use quorate_data::program::Program;
+use quorate_data::signals::stop_on_signals;
 use serde_json::json;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::SIGHUP;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate_base::types::NodeId;
@@ -17,20 +22,16 @@ use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::node::start::restart_loop::Launcher;
 use quorate_runtime::node::threads::placement::Placement;
 use quorate_runtime::terminal::complain;
-use quorate_runtime::{Ended, Host, Node, NodeOptions};
+use quorate_runtime::{Ended, Node, NodeOptions, erased};
 
-use super::stop::is_locked;
 use super::systemd::Notifier;
 use super::{delta_control, last_failure, service_events};
 use crate::builds::description::Description;
 use crate::builds::next_program::NextProgram;
 use crate::builds::store::Builds;
 use crate::builds::{OWN_PROGRAM, report, start_deadline, trial};
-use crate::data::build_check::{self, Unproven};
 use crate::drill;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::ConfigFlags;
-use crate::program::Program;
 
 /// Run a node in the foreground
 ///
@@ -84,7 +85,7 @@ pub(crate) fn run(
     let failure = builds.as_ref().and_then(|builds| trial::begin(builds, &args.config));
     let stop = Arc::new(AtomicBool::new(false));
     let settings = args.config.settings()?;
-    crate::data::local_node::require_files(&settings)?;
+    quorate_data::local_node::require_files(&settings)?;
     let start = Start { args, builds: builds.clone(), failure, stop: Arc::clone(&stop) };
     let outcome = serve(start, &settings, program, handler, messages);
     if let Some(builds) = &builds {
@@ -187,7 +188,7 @@ fn serve(
     launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     launcher.handles.process = Some(Arc::clone(&process));
-    let node = start_deadline::during(|| launcher.start(&Host))
+    let node = start_deadline::during(|| launcher.start(erased::host()))
         .map_err(Failure::host("starting the thread that watches the start"))?
         .map_err(Failure::failed)?;
     if let Some(run) = messages.filter(|_| drill.is_none()) {
@@ -199,7 +200,7 @@ fn serve(
             .spawn(move || run(id, messenger))
             .map_err(Failure::host("starting the thread for messages"))?;
     }
-    match launcher.supervise(&Host, node, watch) {
+    match launcher.supervise(erased::host(), node, watch) {
         Ok(Ended::Orderly) if process.restarts() && !stop.load(Ordering::Acquire) => {
             last_failure::prepare(settings);
             Err(next.execute())
@@ -219,24 +220,6 @@ fn watch_builds(
     report::start(builds.clone(), Arc::clone(process))?;
     let Some(builds) = builds else { return Ok(()) };
     trial::watch(builds, settings.node.admin_socket.clone(), Arc::clone(process))
-}
-
-/// Sets `stop` on SIGTERM and SIGINT.
-pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), Failure> {
-    // Not `stop` itself: an admin command sets that too, and the signal after it is still the first.
-    let signalled = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        // A second signal ends the process at once, as an operator expects of one that hangs.
-        signal_hook::flag::register_conditional_shutdown(
-            signal,
-            i32::from(EXIT_FAILURE),
-            Arc::clone(&signalled),
-        )
-        .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&signalled)))
-        .and_then(|_| signal_hook::flag::register(signal, Arc::clone(stop)))
-        .map_err(Failure::host("installing signal handlers"))?;
-    }
-    Ok(())
 }
 
 /// Makes this process exit when `parent` does.

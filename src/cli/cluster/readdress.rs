@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::counted;
+use quorate_data::flags::ConfigFlags;
 use quorate_host::config::{ConfigBuilder, Origin, Settings};
 use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
@@ -14,7 +15,6 @@ use quorate_runtime::terminal::with_stdout;
 
 use super::member_file::{self, MemberFileError};
 use crate::failure::{Failure, Outcome};
-use crate::flags::ConfigFlags;
 
 /// Change the addresses of all members while the cluster is stopped
 ///

@@ -6,6 +6,12 @@ use std::path::PathBuf;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
+use quorate_data::admin::NodeFlags;
+use quorate_data::confirmation::Confirmation;
+use quorate_data::program::Program;
+use quorate_data::restore::{Job, Purpose, SourceFlags};
+use quorate_data::stopped_node::{force_stopped, look, survey_with_forks};
+use quorate_data::{accept_loss, discard};
 use quorate_host::config::{Settings, units};
 use quorate_io::net::peer::Peer;
 use quorate_journal::recovery::RecoveryError;
@@ -16,19 +22,12 @@ use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::admin::recovery::{
     Plan, PlanRequest, PlannedMember, silent_majority, time_text,
 };
-use quorate_runtime::node::giving_up::look;
-use quorate_runtime::node::survivor::{
-    ForcedRecoveryError, Survey, force_stopped, survey_with_forks,
-};
+use quorate_runtime::node::survivor::{ForcedRecoveryError, Survey};
 use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
 
-use super::confirmation::Confirmation;
-use super::{accept_loss, delta_control, discard, discard_running, recover_running, site};
-use crate::admin::NodeFlags;
-use crate::data::restore::{Job, Purpose, SourceFlags};
+use super::{delta_control, discard_running, recover_running, site};
 use crate::failure::{Failure, Outcome};
-use crate::program::Program;
 
 /// Continue the cluster from this node's log, a backup or a chosen point
 ///
@@ -93,7 +92,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     if args.rebuild_state {
         let settings = target.local_settings("--rebuild-state")?;
-        return super::rebuild::run(settings, program, args.from_entry, confirmation);
+        return quorate_data::rebuild::run(settings, program, args.from_entry, confirmation);
     }
     if args.accept_loss {
         return accept_loss::run(target.local_settings("--accept-loss")?, confirmation, program);
@@ -104,7 +103,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         if let Some(found) = discard_running::surplus(target.admin(), &deadline)? {
             return discard_running::run(target.admin(), confirmation, found, args.all, &deadline);
         }
-        crate::data::local_node::require_files(settings)?;
+        quorate_data::local_node::require_files(settings)?;
         let found = look(settings, program.service(&settings.group), args.all)?;
         return discard::run(settings, confirmation, program, &found);
     }
@@ -140,7 +139,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         ));
     }
     let settings = target.local_settings("recovering a stopped node")?;
-    crate::data::local_node::require_files(settings)?;
+    quorate_data::local_node::require_files(settings)?;
 
     check_may_lead(args, settings)?;
     let service = || program.service(&settings.group);
@@ -158,8 +157,11 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
 }
 
 fn check_may_lead(args: &Args, settings: &Settings) -> Result<(), Failure> {
-    let is_installed_so =
-        args.node.config.file(None).is_ok_and(|file| crate::layout::is_always_follower(&file));
+    let is_installed_so = args
+        .node
+        .config
+        .file(None)
+        .is_ok_and(|file| quorate_data::layout::is_always_follower(&file));
     if is_installed_so || delta_control::load(settings).map_err(Failure::usage)?.always_follower {
         return Err(Failure::refused(
             "DELTACONTROL_ALWAYS_SLAVE=YES keeps this node from leading, so it cannot become the \

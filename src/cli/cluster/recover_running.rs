@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_base::text::escape;
+use quorate_data::admin::Admin;
 use quorate_runtime::AdminError;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
@@ -12,7 +13,6 @@ use quorate_runtime::admin::protocol::views::{Accepted, Awaited};
 use quorate_runtime::admin::recovery::Progress;
 use quorate_runtime::terminal::complain;
 
-use crate::admin::Admin;
 use crate::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -6,27 +6,28 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_base::frame::members::sites::SiteName;
+use quorate_data::admin::NodeFlags;
+use quorate_data::confirmation::Confirmation;
+use quorate_data::discard;
+use quorate_data::program::Program;
+use quorate_data::restore::{Job, Purpose, SourceFlags};
+use quorate_data::restore_purpose::NO_LEADER;
+use quorate_data::set_aside::{self, OldData};
+use quorate_data::since_fork;
+use quorate_data::stopped_node::plan_rejoin;
 use quorate_host::config::{Settings, units};
 use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::recovery::SurplusState;
-use quorate_runtime::node::giving_up::plan_rejoin;
 use quorate_runtime::node::recovery::peers::Peers;
 use quorate_runtime::node::survivor::ForcedRecoveryError;
 use quorate_runtime::terminal::complain;
 use serde_json::json;
 
-use super::confirmation::Confirmation;
-use super::{discard, discard_running, since_fork, site};
-use crate::admin::NodeFlags;
-use crate::data::restore::{Job, Purpose, SourceFlags};
-use crate::data::set_aside::{self, OldData};
+use super::{discard_running, site};
 use crate::failure::{Failure, Outcome, print_line};
-use crate::program::Program;
 
-pub(crate) const NO_LEADER: &str = "no reachable node is in contact with a leader; this node's log may \
-    be the only copy, so nothing is discarded. Start the other nodes, or run `quorate recover`";
 /// How long a node that has just started gets to hear a leader, and to compare its log.
 const COMPARE_TIME: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

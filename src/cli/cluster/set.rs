@@ -8,13 +8,13 @@ use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::names::ExpiredNames;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
+use quorate_data::admin::NodeFlags;
 use quorate_host::config::units;
 use quorate_runtime::admin::protocol::views::SettingsStatus;
 use quorate_runtime::admin::protocol::{Request, Route, Setting};
 use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
-use crate::admin::NodeFlags;
 use crate::failure::{Failure, Outcome};
 use crate::security::names::table::NameTable;
 

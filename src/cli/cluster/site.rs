@@ -8,6 +8,8 @@ use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
+use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::confirmation::ask_operator;
 use quorate_host::config::units;
 use quorate_runtime::admin::calls::HOLD_NOTICE;
 use quorate_runtime::admin::deadline::Deadline;
@@ -18,9 +20,7 @@ use quorate_runtime::admin::sites::{Site, SiteList};
 use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::{Value, json};
 
-use super::confirmation::ask_operator;
 use super::recover_running;
-use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -270,13 +270,13 @@ impl Caller<'_> {
         let forks = if site.other_history.is_empty() {
             Vec::new()
         } else {
-            super::since_fork::of_running(self.node, self.deadline)
+            quorate_data::since_fork::of_running(self.node, self.deadline)
         };
         object["since_fork"] = json!(forks);
         let silent: Vec<_> =
             site.members.iter().filter(|it| !site.reachable.contains(it)).collect();
         let plan = |out: &mut dyn Write| {
-            super::since_fork::show(out, &forks)?;
+            quorate_data::since_fork::show(out, &forks)?;
             if !silent.is_empty() {
                 writeln!(
                     out,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::entry_id::EntryId;
+use quorate_data::admin::{Admin, NodeFlags};
 use quorate_host::config::units;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::response::Resolving;
@@ -11,7 +12,6 @@ use quorate_runtime::admin::protocol::{Refusal, Reply, Request, Route};
 use quorate_runtime::node::{PauseError, pause_before};
 use quorate_runtime::terminal::with_stdout;
 
-use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,14 +1,14 @@
 //! `quorate status`: shows the status of a running node.
 
-use std::io::{self, ErrorKind, Write};
-use std::path::Path;
+use std::io::{self, Write};
 use std::time::Duration;
 
-use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::counted;
 use quorate_base::text::escape;
+use quorate_data::admin::{NodeFlags, Target};
+use quorate_data::unanswered::Unanswered;
 use quorate_runtime::UpgradeState;
-use quorate_runtime::admin::channel::AdminChannel;
 use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::protocol::views::SettingsStatus;
 use quorate_runtime::admin::protocol::{Request, Route};
@@ -18,8 +18,7 @@ use quorate_runtime::terminal::with_stdout;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::admin::{NodeFlags, Target};
-use crate::failure::{Failure, Outcome};
+use crate::failure::Outcome;
 
 /// The counters that the text output lists.
 const COUNTERS: [&str; 12] = [
@@ -124,50 +123,6 @@ fn watch_header(out: &mut dyn Write, status: &Map<String, Value>) -> io::Result<
         writeln!(out, "{key:<24} {value:>16}")?;
     }
     writeln!(out)
-}
-
-/// Why a node did not answer.
-pub(crate) enum Unanswered {
-    /// Nothing listens on the admin socket.
-    NotRunning,
-    /// Any other error.
-    Failed(String),
-}
-
-impl Unanswered {
-    pub(crate) fn text(&self, socket: &Path) -> String {
-        let socket = escape::path(socket);
-        match self {
-            Self::NotRunning => format!("the node is not running: nothing listens at {socket}"),
-            Self::Failed(why) => format!("cannot query the node at {socket}: {why}"),
-        }
-    }
-
-    pub(crate) fn failure(&self, socket: &Path) -> Failure {
-        Failure::new(self.code(), self.text(socket))
-    }
-
-    /// The exit code of `quorate status`.
-    const fn code(&self) -> u8 {
-        match self {
-            Self::NotRunning => EXIT_FINDINGS,
-            Self::Failed(_) => EXIT_FAILURE,
-        }
-    }
-}
-
-impl From<io::Error> for Unanswered {
-    fn from(error: io::Error) -> Self {
-        match error.kind() {
-            ErrorKind::NotFound | ErrorKind::ConnectionRefused => Self::NotRunning,
-            _ => Self::Failed(error.to_string()),
-        }
-    }
-}
-
-/// Sends an admin command to a running node.
-pub(crate) fn request(socket: &Path, command: &Request) -> Result<Value, Unanswered> {
-    Ok(socket.to_owned().send(command, Route::Direct)?)
 }
 
 /// A value as in the JSON output, but strings without quotes, and `-` for null.

@@ -1,13 +1,11 @@
 //! `quorate stop`: stops one node, or the whole cluster at one log position.
 
-use std::fs::TryLockError;
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::lock::is_locked;
 use quorate_host::config::units;
-use quorate_io::disk::files::LOCK_NAME;
-use quorate_io::disk::links;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::members::{LocatedMember, Members};
 use quorate_runtime::admin::protocol::views::{Accepted, StopStatus};
@@ -16,12 +14,9 @@ use quorate_runtime::status::{GroupEnd, GroupStop, Role, Status};
 use quorate_runtime::terminal::complain;
 use serde_json::json;
 
-use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome, print_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// A program that embeds the node may keep the data directory locked after the node has stopped.
-pub(crate) const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often another member's port is tried, and how long its host may take to answer.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -166,37 +161,4 @@ fn wait_for_member(other: &LocatedMember, deadline: &Deadline) -> bool {
     deadline.poll_at_most(deadline.remaining(), PROBE_INTERVAL, || {
         TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_err()
     })
-}
-
-/// A node unlocks its data directory last, when its ports are free for the next start.
-pub(crate) fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
-    let deadline = Instant::now() + timeout;
-    while is_locked(data_dir) && Instant::now() < deadline {
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
-pub(super) fn is_locked(data_dir: &Path) -> bool {
-    let lock = links::open(data_dir.join(LOCK_NAME));
-    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
-}
-
-#[cfg(test)]
-mod tests {
-    use quorate_io::disk::files::FileDisk;
-
-    use super::*;
-
-    #[test]
-    fn the_data_directory_is_free_after_the_wait() {
-        let directory = tempfile::tempdir().unwrap();
-        let disk = FileDisk::open(directory.path()).unwrap();
-        let node = std::thread::spawn(move || {
-            std::thread::sleep(Duration::from_millis(200));
-            drop(disk);
-        });
-        wait_for_unlock(directory.path(), UNLOCK_TIMEOUT);
-        FileDisk::open(directory.path()).unwrap();
-        node.join().unwrap();
-    }
 }

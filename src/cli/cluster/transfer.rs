@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
+use quorate_data::admin::{Admin, NodeFlags};
 use quorate_host::config::units;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
@@ -11,7 +12,6 @@ use quorate_runtime::members::Members;
 use quorate_runtime::status::Role;
 use serde_json::json;
 
-use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome, print_line};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);

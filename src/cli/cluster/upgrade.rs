@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::levels::Capability;
 use quorate_base::text::{counted, escape};
+use quorate_data::admin::{Admin, NodeFlags};
 use quorate_host::config::units;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::session_names::{CHOOSE_EXPIRY, INHERITED_FORGET};
@@ -14,7 +15,6 @@ use quorate_runtime::{UpgradeState, UpgradeStatus};
 use serde_json::json;
 
 use super::group_status::print_table;
-use crate::admin::{Admin, NodeFlags};
 use crate::failure::Outcome;
 
 /// Show the releases in the cluster, or finalize an upgrade

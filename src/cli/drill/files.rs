@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use quorate_base::types::{GroupId, NodeId};
+use quorate_data::free_ports::{free_doors, free_ports};
 use quorate_host::config::{
     Bootstrap, BootstrapMember, Settings, TransportKind, Value, certificate_name,
 };
@@ -15,7 +16,6 @@ use quorate_tools::bench::drive::{drill_id, drill_name};
 
 use super::directory::MARKER_NAME;
 use super::layout::Layout;
-use crate::cluster::free_ports::{free_doors, free_ports};
 use crate::cluster::init::{KEY_FILE, member_key, new_secrets, path_setting, write_new};
 use crate::failure::Failure;
 

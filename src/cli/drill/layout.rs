@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use quorate_base::frame::members::{ListedMember, MemberList, Solo};
-use quorate_base::types::{NodeId, Position};
+use quorate_base::types::NodeId;
+use quorate_data::stopped_node::logged_members;
 use quorate_host::config::{MemberSettings, Settings};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::Disk;
 use quorate_journal::backup::Manifest;
-use quorate_journal::recovery::{RecoverySettings, readable_members};
+use quorate_journal::recovery::RecoverySettings;
 use quorate_runtime::terminal::complain;
 
 use crate::failure::Failure;
@@ -48,7 +49,7 @@ impl Layout {
         let mut settings =
             RecoverySettings::new(manifest.group, manifest.node, manifest.segment_bytes);
         settings.known_names = backup.list().map_err(Failure::host("listing the backup"))?;
-        let list = readable_members(backup, &settings, Position(u64::MAX))
+        let list = logged_members(backup, &settings)
             .map_err(|error| Failure::during("reading the backup's members", error))?;
         let (mut switch_to, mut primary) = (None, None);
         let mut members: Vec<_> = match (voters, source) {

@@ -19,10 +19,10 @@ pub(crate) mod start;
 use std::path::PathBuf;
 
 use quorate_base::text::escape;
+use quorate_data::program::Program;
 
 pub(crate) use self::directory::Membership;
 use crate::failure::{Outcome, print_line};
-use crate::program::Program;
 
 /// Start or end a drill: an isolated copy of the cluster on this host, for rehearsals
 #[derive(clap::Subcommand)]
@@ -42,7 +42,7 @@ pub(crate) enum Args {
 #[derive(clap::Args)]
 pub(crate) struct DirFlag {
     /// Directory of the drill
-    #[arg(long, value_name = "DIR", default_value = "drill", value_parser = crate::flags::directory())]
+    #[arg(long, value_name = "DIR", default_value = "drill", value_parser = quorate_data::flags::directory())]
     dir: PathBuf,
 }
 

@@ -7,11 +7,11 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use quorate_base::text::escape;
+use quorate_data::admin::Admin;
 use quorate_runtime::status::{Status, VoterStatus};
 
 use super::directory::Membership;
 use super::files::Node;
-use crate::admin::Admin;
 use crate::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

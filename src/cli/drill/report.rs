@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_data::program;
 use serde_json::{Value, json};
 
 use quorate_base::error::EXIT_DONE;
@@ -16,7 +17,6 @@ use super::files::{CLIENT_FILE, Node, file_name};
 use super::start::Replayed;
 use crate::cluster::group_status::print_table;
 use crate::failure::print_line;
-use crate::program;
 
 pub(super) struct Report {
     /// The cluster that was copied.

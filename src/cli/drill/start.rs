@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use quorate_data::backup::PaceFlags;
+use quorate_data::copy_settings::recorded;
+use quorate_data::flags::{ConfigFlags, SetFlags};
+use quorate_data::program::Program;
 use serde::Deserialize;
 
 use quorate_base::error::EXIT_FAILURE;
@@ -14,7 +18,6 @@ use quorate_host::config::{Settings, VARIABLE_PREFIX, units};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::memory::hot_tier::list_segments;
 use quorate_journal::backup::{Manifest, read_manifest};
-use quorate_journal::state::description::Description;
 use quorate_journal::state::service_name;
 use quorate_machine::service::Service;
 use quorate_runtime::status::Status;
@@ -26,10 +29,7 @@ use super::layout::Layout;
 use super::nodes::{Started, why_not_ready};
 use super::report::Report;
 use super::{DirFlag, room};
-use crate::data::backup::PaceFlags;
 use crate::failure::{Failure, Outcome};
-use crate::flags::{ConfigFlags, SetFlags};
-use crate::program::Program;
 
 /// The backup of the source node, which exists only until it is restored.
 const BACKUP_FOLDER: &str = "source";
@@ -155,33 +155,6 @@ fn fitting_sizes(backup: &Manifest) -> Pairs {
     let command = (window / 2 - FRAME_OVERHEAD_BYTES).min(COMMAND_BYTES_MAX as u64);
     let sizes = [("group.window_bytes", window), ("group.command_bytes_max", command)];
     sizes.map(|(key, bytes)| (key.to_owned(), bytes.to_string())).into()
-}
-
-/// The settings that a backup records.
-pub(crate) fn recorded(backup: &BesideDisk, manifest: &Manifest) -> std::io::Result<Pairs> {
-    let description = Description::of_backup(backup)?.unwrap_or_default();
-    Ok(described(backup, &description, manifest.group, manifest.segment_bytes))
-}
-
-/// The settings with which the log on `disk` must be replayed.
-pub(crate) fn described(
-    disk: &BesideDisk,
-    description: &Description,
-    group: quorate_base::types::GroupId,
-    segment_bytes: u64,
-) -> Pairs {
-    let is_limit = |(key, value): &(&str, &str)| {
-        (key.starts_with("group.") || key.starts_with("capacity."))
-            && !files::is_reserved(key)
-            && value.parse::<u64>().is_ok()
-    };
-    let limits = description.values().filter(is_limit);
-    let mut pairs: Pairs = limits.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    pairs.push(("group.segment_bytes".to_owned(), segment_bytes.to_string()));
-    let service = description.get("service").map(str::to_owned);
-    let service = service.or_else(|| service_name::owner(disk, group));
-    pairs.extend(service.as_deref().and_then(quorate_host::config::service::setting));
-    pairs
 }
 
 /// `restore` accepts the backup of a service that this program cannot run, but a drill must run it.

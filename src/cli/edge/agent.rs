@@ -11,10 +11,11 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
+use quorate_data::signals::stop_on_signals;
 use quorate_runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_https, run_plain_edge};
 
 use crate::builds::OWN_PROGRAM;
-use crate::cluster::node::{end_with, stop_on_signals};
+use crate::cluster::node::end_with;
 use crate::failure::{Failure, Outcome};
 
 /// Run the edge agent of a location

@@ -8,13 +8,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate_data::signals::stop_on_signals;
 use quorate_edge::{GuardAnswer, GuardQuestion, Token};
 use quorate_host::config::units;
 use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_runtime::{GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
 
 use super::agent::parse_id;
-use crate::cluster::node::{end_with, stop_on_signals};
+use crate::cluster::node::end_with;
 use crate::failure::{Failure, Outcome};
 
 /// Run or query a fencing guard, which protects a device from a stale owner

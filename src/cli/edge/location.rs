@@ -9,6 +9,8 @@ use clap::Subcommand;
 use jiff::Timestamp;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{escape, read_to_string};
+use quorate_data::admin::NodeFlags;
+use quorate_data::unanswered::Unanswered;
 use quorate_edge::RESTORE_WAIT_NS;
 use quorate_host::config::units;
 use quorate_runtime::admin::protocol::edges::ReportedCode;
@@ -24,8 +26,6 @@ use serde_json::{Map, Value, json};
 
 use super::openings::{openings, write_openings};
 use super::requests::{self, ModuleCommand, print_modules};
-use crate::admin::NodeFlags;
-use crate::cluster::status::Unanswered;
 use crate::failure::{Failure, Outcome, with_output};
 
 /// The longest settings file, with its indentation, bytes.

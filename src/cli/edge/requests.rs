@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
+use quorate_data::signals::stop_on_signals;
 use quorate_edge::Act;
 use quorate_host::config::units;
 use quorate_runtime::admin::protocol::edges::Edge;
@@ -19,8 +20,6 @@ use quorate_runtime::{
     ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd, location_order,
 };
 use serde_json::{Map, Value, json};
-
-use crate::cluster::node::stop_on_signals;
 
 /// How often a module is asked what it has written.
 const LISTEN_INTERVAL: Duration = Duration::from_millis(200);

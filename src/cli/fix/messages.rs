@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::output::StreamName;
 use quorate_base::text::escape;
+use quorate_data::fix_transcript::{Line, Transcript};
 use quorate_machine::service::{IdentityName, MessageKind};
 use quorate_runtime::ClientConfig;
 use quorate_runtime::Subscriber;
@@ -16,11 +17,10 @@ use quorate_runtime::admin::protocol::{Refusal, Route};
 use quorate_runtime::terminal::complain;
 use quorate_subscription::client::SubscribeError;
 use quorate_subscription::history::Start;
+use quorate_tools::codec::Codec;
 use serde_json::json;
 
 use super::list::show;
-use super::transcript::{Line, Transcript};
-use crate::data::codec::Codec;
 use crate::failure::{Failure, Outcome, with_output};
 
 /// How often an idle subscription checks whether it has caught up.

@@ -4,13 +4,12 @@ mod cancels;
 mod list;
 mod messages;
 mod operate;
-mod transcript;
 
+use quorate_data::admin::NodeFlags;
 use quorate_host::config::units;
 use quorate_machine::service::fix_acceptor::{Action, SEQUENCE_NUMBER_MAX};
+use quorate_tools::codec::Codec;
 
-use super::admin::NodeFlags;
-use super::data::codec::Codec;
 use super::failure::Outcome;
 
 /// List, suspend and inspect the FIX sessions of a service

@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_base::text::escape;
+use quorate_data::admin::Admin;
 use quorate_io::random::random_u64;
 use quorate_machine::service::fix_acceptor::{Action, Ending, Ticket};
 use quorate_machine::service::{IdentityName, Rejection};
@@ -21,7 +22,6 @@ use serde_json::{Value, json};
 use super::Args;
 use super::cancels::{failure_text, may_still_succeed};
 use super::list::{POLL_INTERVAL, current, show};
-use crate::admin::Admin;
 use crate::failure::{Failure, Outcome, print_line};
 
 /// A leader without log space or without a quorum drops an operation, so it is sent again.

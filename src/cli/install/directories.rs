@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use quorate_base::text::escape;
+use quorate_data::layout::STATE_DIR;
 use quorate_host::config::ConfigBuilder;
 use quorate_io::disk::links;
 use quorate_io::net::peer::user_number;
@@ -14,7 +15,6 @@ use super::host::{Access, Host};
 use super::node::{self, Node};
 use super::{CONFIG_DIR, units};
 use crate::failure::Failure;
-use crate::layout::STATE_DIR;
 
 pub(super) const FILES_KEY: &str = "a driver's `files`";
 /// The unit hides these, or gives the node empty ones.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
 use quorate_base::text::escape;
+use quorate_data::layout::UNIT_DIR;
 use quorate_runtime::{GuardKey, Trust, WebCertificate, check_location_secret};
 
 use super::host::{Access, Host};
@@ -16,7 +17,6 @@ use super::{directories, modules, node, replaced};
 use crate::builds::OWN_PROGRAM;
 use crate::edge::agent::{self, parse_id};
 use crate::failure::{Failure, Outcome, print_line};
-use crate::layout::UNIT_DIR;
 
 const USER: &str = "quorate-edge";
 const CONFIG_DIR: &str = "/etc/quorate-edge";

@@ -21,6 +21,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
+use quorate_data::flags::directory;
+use quorate_data::layout::{CONFIG_DIR, staged_mark};
+use quorate_data::program::{self, Program};
 use quorate_runtime::terminal::complain;
 
 use self::gateway::GatewayFiles;
@@ -31,9 +34,6 @@ use crate::builds::file::is_running;
 use crate::builds::store::Builds;
 use crate::cluster::config_files;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::directory;
-use crate::layout::{CONFIG_DIR, staged_mark};
-use crate::program::{self, Program};
 
 const PROGRAM_DIR: &str = "/usr/local/bin";
 /// The name under which the manual runs every program.

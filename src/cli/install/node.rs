@@ -7,6 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use quorate_base::text::{escape, read_to_string};
+use quorate_data::layout;
+use quorate_data::planted;
+use quorate_data::program::Program;
 use quorate_host::config::systemd::SystemdSettings;
 use quorate_host::config::{ConfigBuilder, Settings, Value};
 use quorate_io::disk::links;
@@ -21,9 +24,6 @@ use super::host::{Access, Host};
 use super::{CONFIG_DIR, directories, old_data, units};
 use crate::cluster::{config_files, delta_control};
 use crate::failure::Failure;
-use crate::layout;
-use crate::planted;
-use crate::program::Program;
 
 pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
 /// The keys that name a file, and whether it is a secret, which the node owns and may replace.

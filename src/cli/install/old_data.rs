@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_base::text::escape;
+use quorate_data::set_aside::{OldData, move_data, state_in};
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::links;
@@ -12,7 +13,6 @@ use quorate_io::memory::hot_tier::{Cleanup, HOT_ID_FILE, free_default_tier, told
 use quorate_journal::backup::SET_ASIDE_MARK;
 use quorate_runtime::node::recovery::restored_point;
 
-use crate::data::set_aside::{OldData, move_data, state_in};
 use crate::failure::{Failure, print_line};
 
 /// Begins the name of a folder with another cluster's data. Unlike data that was set aside, it does not

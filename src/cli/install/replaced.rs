@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
+use quorate_data::layout;
+use quorate_data::program::Program;
 use quorate_runtime::terminal::complain;
 
 use super::host::{Access, Host};
@@ -18,8 +20,6 @@ use crate::builds::description::check_stored_level;
 use crate::builds::file::{is_running, is_same_build};
 use crate::builds::store::Builds;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::layout;
-use crate::program::Program;
 
 /// A second copy of a release that keeps no builds, which later installations leave alone.
 pub(super) fn earlier_release(program: &Path) -> PathBuf {

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::{escape, read_to_string};
+use quorate_data::flags::directory;
+use quorate_data::layout;
+use quorate_data::set_aside::OldData;
 use quorate_host::config::{ConfigBuilder, Settings};
 use quorate_io::disk::links;
 
 use super::host::{Host, SYSCTL_FILE};
 use super::{COMMON_NAME, CONFIG_DIR, PROGRAM_DIR, gateway, node, old_data, units};
-use crate::data::set_aside::OldData;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::directory;
-use crate::layout;
 
 /// Begins the name of a folder in `/etc/quorate` with the files of uninstalled nodes.
 const FOLDER_PREFIX: &str = "uninstalled-";

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate_base::text::escape;
+use quorate_data::layout::{self, ALWAYS_FOLLOWER, UNIT_DIR, drop_in};
+use quorate_data::program::{self, is_custom};
 use quorate_host::config::systemd::BackupSchedule;
 use quorate_runtime::terminal::complain;
 
@@ -17,8 +19,6 @@ use super::node::Node;
 use super::{PACKAGED_PROGRAM_DIR, gateway};
 use crate::builds::store::SERVING;
 use crate::failure::Failure;
-use crate::layout::{self, ALWAYS_FOLLOWER, UNIT_DIR, drop_in};
-use crate::program::{self, is_custom};
 
 /// A link to the unit that the packages contain.
 const TEMPLATE: &str = include_str!("quorate@.service");

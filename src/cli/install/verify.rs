@@ -9,6 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_data::build_check::{self, Unproven};
+use quorate_data::program::Program;
 use quorate_io::net::peer::Peer;
 use quorate_io::process::become_user;
 use quorate_runtime::terminal::complain;
@@ -16,9 +18,7 @@ use quorate_runtime::terminal::complain;
 use super::node::Node;
 use super::old_data;
 use crate::builds::candidate::{Candidate, REPLAY_TIMEOUT, quoted};
-use crate::data::build_check::{self, Unproven};
 use crate::failure::{Failure, Outcome, print_line};
-use crate::program::Program;
 
 /// The child could not read the log. A service is unlikely to exit with this code.
 const EXIT_UNCHECKED: u8 = 113;

@@ -8,6 +8,8 @@ use std::time::{Duration, SystemTime};
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::text::escape;
 use quorate_base::types::GroupId;
+use quorate_data::admin::{NodeFlags, Target};
+use quorate_data::flags::ConfigFlags;
 use quorate_host::config::Settings;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::views::{RecordKeys, read_or_default};
@@ -17,9 +19,7 @@ use quorate_runtime::{
 };
 use serde_json::Map;
 
-use crate::admin::{NodeFlags, Target};
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::ConfigFlags;
 
 /// The default validity of a node certificate, in days.
 pub(crate) const DAYS: u32 = 3650;

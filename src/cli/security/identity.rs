@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::levels::IDENTITIES_LEVEL;
 use quorate_base::text::escape;
+use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::flags::directory;
 use quorate_host::config::units;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::deadline::Deadline;
@@ -21,9 +23,7 @@ use quorate_runtime::write_secret;
 use serde_json::json;
 
 use super::names::advice::print_next_steps;
-use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::directory;
 
 const WAIT_S: u64 = 10;
 const NO_KEYS: &str = "keys.file is not set: identities need a cluster with keys";

@@ -2,6 +2,9 @@
 
 use std::path::Path;
 
+use quorate_data::admin::{NodeFlags, Target};
+use quorate_data::flags::ConfigFlags;
+use quorate_data::unanswered::Unanswered;
 use quorate_host::config::Settings;
 use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::protocol::response::KeysInUse;
@@ -11,10 +14,7 @@ use quorate_runtime::{draw_key, draw_secret, read_keys, write_keys};
 use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
 use serde_json::json;
 
-use crate::admin::{NodeFlags, Target};
-use crate::cluster::status::Unanswered;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::ConfigFlags;
 
 /// Edit and reload a node's key file, or turn encryption on
 ///

@@ -1,7 +1,6 @@
 //! Subcommands that manage keys and certificates.
 
 pub(crate) mod cert;
-pub(crate) mod credential;
 pub(crate) mod identity;
 pub(crate) mod key;
 pub(crate) mod names;

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
+use quorate_data::admin::Admin;
+use quorate_data::flags::{ConfigFlags, directory};
 use quorate_host::config::Settings;
 use quorate_host::security::key_file::behind_links;
 use quorate_io::disk::ownership::Owner;
@@ -23,9 +25,7 @@ use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::{Trust, draw_secret, write_secret};
 use serde_json::json;
 
-use crate::admin::Admin;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::{ConfigFlags, directory};
 
 /// The most operators that `issue` adds to a list.
 const OPERATORS_MAX: usize = 256;

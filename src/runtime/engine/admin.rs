@@ -6,15 +6,15 @@ use serde_json::Value;
 
 use super::Engine;
 use super::election::ELECTION_TIMEOUT;
-use crate::admin::client::{AdminClient, AdminError};
-use crate::admin::members::Members;
-use crate::admin::protocol::{Addresses, MemberAction, Request, Setting};
-use crate::admin::upgrade::UpgradeStatus;
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::text::escape;
 use quorate_base::types::{NodeId, Position, Sequence};
 use quorate_host::environment::Environment;
 use quorate_host::names::Endpoint;
+use quorate_ops::admin::client::{AdminClient, AdminError};
+use quorate_ops::admin::members::Members;
+use quorate_ops::admin::protocol::{Addresses, MemberAction, Request, Setting};
+use quorate_ops::admin::upgrade::UpgradeStatus;
 
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -32,10 +32,8 @@ use super::node::recovery::force_new_cluster::ForcedRecoveryError;
 use super::node::start::application::Application;
 use super::node::start::restart_loop::Launcher;
 use super::node::{NodeError, NodeOptions, leadership};
-use crate::edge::supervisor::OwnModules;
 use crate::messages::Messenger;
 use crate::node::control::Ended;
-use crate::telemetry::event_sink::NodeEvent;
 use quorate_base::link::{CoreRole, EventReceiver, SharedWords, outlet};
 use quorate_base::types::{Leadership, Nanos, NodeId, Position, Sequence};
 use quorate_control::event::Event;
@@ -48,6 +46,8 @@ use quorate_io::memory::hot_tier::Cleanup;
 use quorate_journal::recovery::AcceptedLoss;
 use quorate_machine::service::{Role, Service};
 use quorate_machine::typed::Message;
+use quorate_ops::edge::supervisor::OwnModules;
+use quorate_ops::telemetry::event_sink::NodeEvent;
 
 /// Maximum number of unread events in [`Engine::events`]. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;

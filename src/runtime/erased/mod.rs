@@ -27,9 +27,18 @@ mod storage;
 
 use core::any::Any;
 
+use quorate_host::environment::Host;
+
 pub(crate) use self::environment::{AnyControl, AnyEnvironment, AnyNetwork};
 pub use self::service::AnyService;
 pub(crate) use self::storage::{AnyDisk, AnyFile, AnyHotTier, AnyMemory, AnyView};
+
+/// The host's environment. The crate that erases a type compiles its methods, and the command line is not optimised.
+#[inline(never)]
+#[must_use]
+pub fn host() -> &'static dyn AnyEnvironment {
+    &Host
+}
 
 /// Recovers a value whose type was erased.
 pub(crate) fn downcast<T: Any>(erased: Box<dyn Any>) -> T {

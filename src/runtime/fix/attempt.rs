@@ -16,7 +16,6 @@ use super::link::Link;
 use super::socket::Socket;
 use super::turn::{Next, Turn};
 use super::{Result, TICK, TICK_NS, wall_time};
-use crate::telemetry::event_sink::EventCode;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_machine::fix::additions::LogonHook;
@@ -24,6 +23,7 @@ use quorate_machine::fix::input::Request;
 use quorate_machine::fix::outlet::{Outlet, Passage};
 use quorate_machine::fix::record::{DISCONNECTED, Instruction, Stored};
 use quorate_machine::fix::terms::{LineTerms, VenueTerms};
+use quorate_ops::telemetry::event_sink::EventCode;
 
 /// For resolving the name, connecting and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);

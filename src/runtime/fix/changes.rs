@@ -7,10 +7,10 @@ use super::Result;
 use super::config::Counterparty;
 use super::link::Link;
 use super::roster::Roster;
-use crate::telemetry::event_sink::EventCode;
 use quorate_machine::fix::dialect::Dialect;
 use quorate_machine::fix::input::Request;
 use quorate_machine::fix::throttle::Limit;
+use quorate_ops::telemetry::event_sink::EventCode;
 
 /// The cluster knows the open periods of the coming days only.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);

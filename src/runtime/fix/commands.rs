@@ -8,7 +8,6 @@ use super::link::Link;
 use super::turn::{Next, Turn};
 use super::uplink::Uplink;
 use super::{Result, TICK_NS};
-use crate::telemetry::event_sink::EventCode;
 use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_6, LEVEL_7};
 use quorate_base::types::{Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, SessionEvent, SessionKey};
@@ -21,6 +20,7 @@ use quorate_machine::service::schema::{
     LEVEL_7_QUERY, LEVEL_8_ANSWER, LEVEL_8_QUERY,
 };
 use quorate_machine::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
+use quorate_ops::telemetry::event_sink::EventCode;
 
 /// Enough for an ordinary order.
 const COMMAND_BYTES: usize = 512;

@@ -6,11 +6,11 @@ use super::changes::NEEDS_LEVEL_5;
 use super::link::Link;
 use super::roster::Account;
 use super::wall_time;
-use crate::telemetry::event_sink::EventCode;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_io::clock::SystemClock;
 use quorate_machine::fix::throttle::{Class, Limit, Throttle, Verdict, arrival};
 use quorate_machine::fix::{Message, tag};
+use quorate_ops::telemetry::event_sink::EventCode;
 
 /// Between two events of one connection.
 const EVENT_INTERVAL_NS: u64 = 10 * Nanos::SECOND;

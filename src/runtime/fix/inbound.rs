@@ -12,7 +12,6 @@ use super::reader::{Reader, oversize, wrong_version};
 use super::socket::Socket;
 use super::turn::{Next, Turn};
 use super::{Result, TICK_NS, wall_time};
-use crate::telemetry::event_sink::EventCode;
 use quorate_base::text::escape::quoted;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_machine::fix::deadlines::Deadlines;
@@ -22,6 +21,7 @@ use quorate_machine::fix::liveness::{Due, Liveness};
 use quorate_machine::fix::terms::Terms;
 use quorate_machine::fix::throttle::{FLOOD, Verdict};
 use quorate_machine::fix::{Frame, Version, tag};
+use quorate_ops::telemetry::event_sink::EventCode;
 
 /// The frames and reads of one turn.
 const STEPS_PER_TURN: usize = 32;

@@ -23,8 +23,8 @@ use super::stranger::{Progress, Stranger};
 use super::tls::read_certificate;
 use super::waiting_list::WaitingList;
 use super::{Result, TICK};
-use crate::telemetry::event_sink::EventCode;
 use quorate_machine::fix::file::GatewayError;
+use quorate_ops::telemetry::event_sink::EventCode;
 
 const EVENTS_MAX: usize = 256;
 const BACKLOG: i32 = 1024;

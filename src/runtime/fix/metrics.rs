@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::report::{Counter, Counters};
 use super::shared::Shared;
 use super::{TICK, wall_time};
-use crate::http::exposition::Page;
+use quorate_ops::http::exposition::Page;
 
 /// One more connection ends the oldest.
 const CONNECTIONS_MAX: usize = 16;

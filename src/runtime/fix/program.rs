@@ -18,12 +18,12 @@ use super::summary::summary;
 use super::tls::read_certificate;
 use super::watch::{Edition, Watcher};
 use super::{Gateway, GatewayConfig, GatewayError, wall_time};
-use crate::telemetry::event_sink::Severity;
-use crate::terminal::journal_prefix;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_machine::fix::Application;
 use quorate_machine::fix::file::read;
+use quorate_ops::telemetry::event_sink::Severity;
+use quorate_ops::terminal::journal_prefix;
 
 const SUBCOMMAND: &str = "fix-gateway";
 

@@ -8,8 +8,8 @@ use super::config::GatewayConfig;
 use super::roster::Roster;
 use super::shared::Shared;
 use super::tls::read_certificate;
-use crate::telemetry::event_sink::EventCode;
 use quorate_machine::fix::file::GatewayError;
+use quorate_ops::telemetry::event_sink::EventCode;
 
 /// How many counterparties an event names as added, changed or removed.
 const NAMES_MAX: usize = 20;

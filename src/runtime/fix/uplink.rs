@@ -11,12 +11,12 @@ use super::event_loop::{Inbox, Mail};
 use super::link::Link;
 use super::shared::Shared;
 use super::{Result, TICK, TICK_NS};
-use crate::telemetry::event_sink::EventCode;
 use quorate_base::types::Nanos;
 use quorate_client::{ClientState, SessionEvent, SessionKey, SessionOptions, SessionTicket};
 use quorate_host::client::file::ClientConfig;
 use quorate_host::client::gateway::{UdpGateway, channel_settings};
 use quorate_host::client::session::ConnectError;
+use quorate_ops::telemetry::event_sink::EventCode;
 
 pub(super) struct Uplink {
     pub(super) host: UdpGateway,

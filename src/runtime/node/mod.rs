@@ -1,5 +1,6 @@
 //! A node on an operating system: the handle to its threads, and the errors and options of its start.
 
+mod answer;
 pub(crate) mod catch_up;
 pub(crate) mod control;
 pub(crate) mod maintenance;
@@ -29,9 +30,7 @@ pub use self::start::open::OWN_NAMES;
 pub use self::start::open::{check_configured_service, check_service};
 pub use self::start::settings::description;
 pub use self::start::settings::state_limits;
-use crate::edge::supervisor::OwnModules;
 pub use crate::node::control::cluster::address_book::MARKER_NAMES;
-use crate::telemetry::event_sink::NodeEvent;
 use quorate_base::link::{EventSender, Shared, SharedWords};
 use quorate_base::types::{Generation, Leadership, Term};
 use quorate_control::event::Event;
@@ -41,6 +40,8 @@ use quorate_host::environment::{Environment, Host};
 use quorate_io::disk::files::FileDisk;
 use quorate_io::memory::hot_tier::{Cleanup, free_default_tier};
 use quorate_machine::service::Service;
+use quorate_ops::edge::supervisor::OwnModules;
+use quorate_ops::telemetry::event_sink::NodeEvent;
 
 /// Options for starting a node, in addition to its configuration.
 #[derive(Clone, Debug, Default)]

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use super::access::{Access, User};
 use super::peer::Peer;
 use super::positions::{Position, PositionFile};
-use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::types::{Generation, Nanos};
 use quorate_io::clock::wall_time;
 use quorate_journal::output::{Margin, OutputReader};
+use quorate_ops::telemetry::subscribers::{Label, Measured};
 
 /// Disconnected subscribers that are remembered. One more replaces the one that left first.
 const ABSENT_MAX: usize = 1024;
@@ -20,17 +20,6 @@ const LOST_NS: u64 = 24 * 3600 * Nanos::SECOND;
 const MEASURED_PER_TICK: usize = 16;
 /// How often the positions are saved while the same subscribers stay connected.
 const SAVE_NS: u64 = 10 * Nanos::SECOND;
-
-/// The holders of a key share one label for each stream.
-type Label = (Option<IdentityName>, StreamName);
-
-#[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "http"), allow(dead_code))] // only the metrics read it
-pub(crate) struct Measured {
-    pub(crate) label: Label,
-    pub(crate) is_connected: bool,
-    pub(crate) margin: Margin,
-}
 
 struct Known {
     /// That of the connection that is furthest behind.

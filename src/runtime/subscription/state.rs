@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustls::ServerConfig;
 
 use super::access::KeyPasswords;
+use quorate_ops::telemetry::subscribers::{Measured, Roster};
 use quorate_subscription::currency::Verdict;
 
 /// Totals since the node started, and the current number of subscribers.
@@ -36,8 +37,8 @@ pub(crate) struct ServerState {
     /// The members' output addresses, as words of the form `ID=HOST:PORT`.
     pub(crate) outputs: String,
     pub(crate) counters: Counters,
-    pub(crate) roster: super::roster::Roster,
-    pub(crate) margins: Arc<[super::margins::Measured]>,
+    pub(crate) roster: Roster,
+    pub(crate) margins: Arc<[Measured]>,
     /// A lack of open files, or a problem with the file of positions, that has not been reported yet.
     pub(crate) host_problem: Option<String>,
 }
@@ -54,7 +55,7 @@ impl SharedState {
             verdict: Verdict::default(),
             outputs: String::new(),
             counters: Counters::default(),
-            roster: super::roster::Roster::default(),
+            roster: Roster::default(),
             margins: Arc::default(),
             host_problem: None,
         };

@@ -16,6 +16,7 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::capacity::without_alias;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
+use quorate_data::admin::{NodeFlags, Target};
 use quorate_host::config::{KEYS, units};
 use quorate_io::random::random_u64;
 use quorate_runtime::admin::group::{GroupStatus, MemberRow};
@@ -31,7 +32,6 @@ use self::rows::{
     without_install,
 };
 use super::{group_status, last_failure};
-use crate::admin::{NodeFlags, Target};
 use crate::builds::offline;
 use crate::failure::{Failure, Outcome, print_line};
 

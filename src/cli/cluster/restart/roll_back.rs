@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
+use quorate_data::lock::is_locked;
 use quorate_runtime::admin::group::{GroupStatus, MemberRow};
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::response::RestartCheck;
@@ -17,7 +18,6 @@ use super::rows::{
 use super::{POLL_INTERVAL, REPORT_INTERVAL, Restart, SETTLE_TIMEOUT, Setback};
 use crate::builds::file::checksum_text;
 use crate::builds::offline;
-use crate::cluster::stop::is_locked;
 use crate::failure::{Failure, Outcome, print_line};
 
 /// A bad build may crash between its check and the request to restart.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_base::text::counted;
+use quorate_data::admin::Admin;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Route;
@@ -10,7 +11,6 @@ use quorate_runtime::admin::session_names::RowState;
 use quorate_runtime::terminal::complain;
 
 use super::table::NameTable;
-use crate::admin::Admin;
 use crate::failure::Failure;
 
 /// Prints to standard error. The credentials have changed already, so a failure is only a warning.

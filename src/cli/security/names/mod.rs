@@ -11,6 +11,7 @@ use quorate_base::text::Lines;
 use quorate_base::text::counted;
 use quorate_base::text::escape;
 use quorate_client::{ClientSettingsError, check_session_name};
+use quorate_data::admin::NodeFlags;
 use quorate_host::config::units;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::protocol::Route;
@@ -19,7 +20,6 @@ use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
 use self::table::NameTable;
-use crate::admin::NodeFlags;
 use crate::cluster::group_status::print_table;
 use crate::failure::{Failure, Outcome, print_line};
 

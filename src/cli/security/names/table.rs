@@ -5,6 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_base::frame::names::ExpiredNames;
+use quorate_data::admin::Admin;
 use quorate_io::random::random_u64;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::deadline::Deadline;
@@ -14,7 +15,6 @@ use quorate_runtime::admin::session_names::{
     ListedName, NameAnswer, NamePage, PAGE, RowIds, RowState, SessionName,
 };
 
-use crate::admin::Admin;
 use crate::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

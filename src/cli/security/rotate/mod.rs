@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
+use quorate_data::admin::NodeFlags;
+use quorate_data::flags::directory;
 use quorate_host::config::units;
 use quorate_host::security::certificates::rollout::{self, Member, Step};
 use quorate_runtime::admin::operator_file::OperatorFile;
@@ -26,9 +28,7 @@ use serde_json::Value;
 
 use self::survey::{Driver, Pending, Survey, refused};
 use super::cert::DAYS;
-use crate::admin::NodeFlags;
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::directory;
 
 const NO_ROTATION: &str = "no key rotation is in progress";
 const ABORTING: &str = "the rotation is being aborted; run `quorate rotate abort` to end it, or \

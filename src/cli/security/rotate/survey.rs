@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
+use quorate_data::admin::{NodeFlags, Target};
 use quorate_runtime::AdminError;
 use quorate_runtime::admin::members::{LocatedMember, Members};
 use quorate_runtime::admin::protocol::{Refusal, Request, Route};
@@ -14,7 +15,6 @@ use quorate_runtime::terminal::complain;
 use quorate_stream::auth::rotation::Phase;
 use serde::de::DeserializeOwned;
 
-use crate::admin::{NodeFlags, Target};
 use crate::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
 use super::stats::Refused;
-use crate::catch_up_rate::Pace;
 use quorate_base::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::catch_up::wire::{
@@ -16,6 +15,7 @@ use quorate_control::catch_up::wire::{
 use quorate_control::catch_up::{RangeRequest, SnapshotRequest};
 use quorate_host::environment::catch_up::CatchUpStream;
 use quorate_host::environment::tls::{TlsFault, is_tls};
+use quorate_ops::catch_up_rate::Pace;
 
 /// A node that connects must send its first frame within this many nanoseconds.
 const FIRST_WORD_NS: u64 = 3 * Nanos::SECOND;

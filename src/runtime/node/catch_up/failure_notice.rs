@@ -5,7 +5,6 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::connection::Connection;
-use crate::admin::peers::{self, Peer};
 use crate::node::process::FAILURE_PREFIX;
 use crate::node::recovery::stored_members::stored_members;
 use quorate_base::types::{Generation, Nanos};
@@ -15,6 +14,7 @@ use quorate_host::environment::catch_up::{CatchUpNet, TcpCatchUp};
 use quorate_host::environment::tls::TlsCatchUp;
 use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
+use quorate_ops::admin::peers::{self, Peer};
 
 const TIMEOUT_NS: u64 = Nanos::SECOND;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

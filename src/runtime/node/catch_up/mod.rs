@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use self::transport::{Passed, TlsFailure, TransferCommand, TransferLink};
 use super::maintenance::scrub::RepairHandler;
-use crate::admin::forward::Forwarded;
-use crate::admin::status::{CatchUp, Transfer};
-use crate::telemetry::event_sink::EventSink;
+use crate::node::answer::answer;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::catch_up::{CatchUpInput, CatchUpMachine, Progress};
 use quorate_host::security::certificates::Credentials;
+use quorate_ops::admin::forward::Forwarded;
+use quorate_ops::admin::status::{CatchUp, Transfer};
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// How long a command that must not be dropped waits for room in the queue.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -130,23 +131,25 @@ impl CatchUpHandler {
     }
 
     pub(crate) fn status(&self, now: Nanos, machine: &CatchUpMachine) -> CatchUp {
-        let transfer = |progress: Progress| Transfer {
-            from: progress.from.0,
-            purpose: match (progress.leader_sync, progress.snapshot) {
-                (true, _) => "leader-sync",
-                (false, Some(_)) => "snapshot",
-                (false, None) => "catch-up",
-            }
-            .to_owned(),
-            snapshot: progress.snapshot.map(|at| at.0),
-            position: progress.position.0,
-            goal: progress.goal.0,
-            bytes_per_second: progress.bytes_per_second,
+        let transfer = |progress: Progress| {
+            answer!(Transfer {
+                from: progress.from.0,
+                purpose: match (progress.leader_sync, progress.snapshot) {
+                    (true, _) => "leader-sync",
+                    (false, Some(_)) => "snapshot",
+                    (false, None) => "catch-up",
+                }
+                .to_owned(),
+                snapshot: progress.snapshot.map(|at| at.0),
+                position: progress.position.0,
+                goal: progress.goal.0,
+                bytes_per_second: progress.bytes_per_second,
+            })
         };
-        CatchUp {
+        answer!(CatchUp {
             behind: machine.is_behind(),
             taking: machine.progress(now).map(transfer),
             ..self.carrier.as_ref().map(|link| link.counts.status()).unwrap_or_default()
-        }
+        })
     }
 }

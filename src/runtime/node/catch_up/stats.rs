@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::admin::status::CatchUp;
+use crate::node::answer::answer;
 use quorate_base::types::Position;
 use quorate_control::catch_up::wire::CatchUpError;
 use quorate_host::environment::tls::TlsFault;
+use quorate_ops::admin::status::CatchUp;
 
 macro_rules! refused {
     ($($(#[$doc:meta])* $name:ident = $text:literal),* $(,)?) => {
@@ -107,11 +108,10 @@ impl TransferCounts {
         let refused = Refused::ALL
             .iter()
             .map(|(why, name)| ((*name).to_owned(), load(&self.refused[*why as usize]).into()));
-        CatchUp {
+        answer!(CatchUp {
             taken_bytes: Some(load(&self.taken_bytes)),
             served_bytes: Some(load(&self.served_bytes)),
-            refused: Some(refused.collect()),
-            ..CatchUp::default()
-        }
+            refused: Some(refused.collect())
+        })
     }
 }

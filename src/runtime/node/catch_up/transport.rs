@@ -26,7 +26,6 @@ use self::output::OutputTransfer;
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
-use crate::catch_up_rate::{Pace, read_range};
 use quorate_base::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use quorate_base::link::{Purpose, Shared, Wake};
 use quorate_base::types::{Generation, GroupId, Nanos, NodeId, Position};
@@ -41,6 +40,7 @@ use quorate_io::clock::SystemClock;
 use quorate_journal::Disk;
 use quorate_journal::segment::files::LogFiles;
 use quorate_journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece};
+use quorate_ops::catch_up_rate::{Pace, read_range};
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);

@@ -14,15 +14,14 @@ use super::security::operators::COMPARE_PREFIX;
 use super::security::rotation::{OFFER_PREFIX, REQUEST_PREFIX};
 use super::storage::disk_health;
 use super::thread::ControlThread;
-use crate::admin::authorization::{Condition, Role, short_name};
-use crate::admin::protocol::codec::{self, Forward};
-use crate::admin::protocol::response::{Transferring, audit_outcome};
-use crate::admin::protocol::{Answer, Form, Hex, Refusal, Request, Response, Route, Scope};
-use crate::admin::recovery::PlanRequest;
+use quorate_ops::admin::authorization::{Condition, Role, short_name};
+use quorate_ops::admin::protocol::codec::{self, Forward};
+use quorate_ops::admin::protocol::response::{Transferring, audit_outcome};
+use quorate_ops::admin::protocol::{Answer, Form, Hex, Refusal, Request, Response, Route, Scope};
+use quorate_ops::admin::recovery::PlanRequest;
 
 use crate::node::catch_up::transport::{Passed, TransferCommand};
 use crate::node::process::{FAILURE_PREFIX, Running, Task};
-use crate::telemetry::stages;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
 use quorate_base::frame::held_calls::Decision;
@@ -35,6 +34,7 @@ use quorate_base::types::{Chain, Nanos, NodeId, Position, Sequence};
 use quorate_control::catch_up::{CatchUpRequest, RangeRequest};
 use quorate_control::election::CoreStatus;
 use quorate_host::security::directory::Contents;
+use quorate_ops::telemetry::stages;
 use quorate_replica::clients::names::NameFilter;
 
 impl ControlThread {
@@ -46,8 +46,8 @@ impl ControlThread {
     /// Runs at most one job of the HTTP thread.
     #[cfg(feature = "http")]
     pub(super) fn serve_http(&mut self, now: Nanos) {
-        use crate::http::bridge::{Job, Sample};
         use quorate_base::frame::locations::RecordKind;
+        use quorate_ops::http::bridge::{Job, Sample};
         match self
             .admin
             .http

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 use super::thread::ControlThread;
-use crate::doctor::NodeState;
 use crate::erased::AnyControl;
 use quorate_base::types::Nanos;
 use quorate_control::controller::Admission;
@@ -13,6 +12,7 @@ use quorate_control::datagram::Datagram;
 use quorate_control::message::ControlDatagram;
 use quorate_control::program_message;
 use quorate_host::environment::ControlNetwork;
+use quorate_ops::doctor::NodeState;
 
 impl ControlThread {
     pub(super) fn receive_datagrams(&mut self, network: &mut AnyControl, now: Nanos) {

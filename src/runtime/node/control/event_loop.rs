@@ -24,9 +24,6 @@ use super::permissions::Sender;
 use super::sources::Sources;
 use super::storage::restart;
 use super::thread::ControlThread;
-use crate::admin::protocol::Request;
-use crate::admin::protocol::response::audit_outcome;
-use crate::admin::vitals::Phase;
 use crate::erased::AnyControl;
 use crate::node::recovery::restored_point;
 use crate::node::threads::cycle_timer::Cycles;
@@ -42,6 +39,9 @@ use quorate_io::clock::SystemClock;
 use quorate_io::process::cpu::Refused;
 use quorate_io::wake::Waker;
 use quorate_journal::state::node_state::CleanMark;
+use quorate_ops::admin::protocol::Request;
+use quorate_ops::admin::protocol::response::audit_outcome;
+use quorate_ops::admin::vitals::Phase;
 
 /// Longest sleep, ns. The clock is anchored and the stop flag is checked at least this often.
 const SLEEP_NS: u64 = 50 * Nanos::MILLISECOND;

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use zerocopy::IntoBytes;
 
 use super::thread::ControlThread;
-use crate::admin::recovery::comparison_text;
 use crate::erased::AnyControl;
 use crate::node::catch_up::transport::TransferCommand;
 use quorate_base::generations::{Discarded, Superseded};
@@ -17,6 +16,7 @@ use quorate_control::output::{Output, Record, Report, Stop};
 use quorate_host::environment::ControlNetwork;
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_journal::state::history_notes::{store_discarded, store_wait};
+use quorate_ops::admin::recovery::comparison_text;
 
 impl ControlThread {
     /// Drains the controller. Returns why the node must end, if it must.

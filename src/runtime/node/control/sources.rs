@@ -9,12 +9,12 @@ use std::time::Duration;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
-use crate::admin::socket::{AdminSocket, FIRST_TOKEN};
 use crate::erased::AnyControl;
 use quorate_base::link::Wake;
 use quorate_host::environment::ControlNetwork;
 use quorate_host::environment::error::SourceError;
 use quorate_io::net::peer::Peer;
+use quorate_ops::admin::socket::{AdminSocket, FIRST_TOKEN};
 
 const SOCKET: Token = Token(0);
 const ADMIN: Token = Token(1);

@@ -6,13 +6,7 @@ use super::cluster::{limits, service_version, sites};
 use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
-use crate::admin::recovery::{comparison_text, outdated_forks};
-use crate::admin::status::{
-    Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
-    VoterStatus,
-};
-use crate::telemetry::counters;
-use crate::telemetry::event_sink::EventCode;
+use crate::node::answer::answer;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::generations::Superseded;
 use quorate_base::link::{CoreRole, Layout, SharedWords};
@@ -24,6 +18,13 @@ use quorate_control::monitor::histories::Apart;
 use quorate_host::line_writer::LineWriter;
 use quorate_io::process::resident_bytes;
 use quorate_node::staleness::staleness;
+use quorate_ops::admin::recovery::{comparison_text, outdated_forks};
+use quorate_ops::admin::status::{
+    Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
+    VoterStatus,
+};
+use quorate_ops::telemetry::counters;
+use quorate_ops::telemetry::event_sink::EventCode;
 use quorate_subscription::currency::Verdict;
 
 impl ControlThread {
@@ -44,7 +45,7 @@ impl ControlThread {
         let durability = self.controller.election().durability();
         let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
         let (file, stderr) = self.events.writers();
-        Status {
+        answer!(Status {
             identity,
             role,
             generation: Generation::from_u64(load(&words.generation)).to_string(),
@@ -56,17 +57,17 @@ impl ControlThread {
                 .or(self.monitor.view.handing_to)
                 .map(|node| node.0),
             standing: self.standing(),
-            durability: Durability {
+            durability: answer!(Durability {
                 leader: durability.leader.name().to_owned(),
                 follower: durability.follower.name().to_owned(),
-            },
+            }),
             sequence: load(&words.applied_sequence),
-            positions: Positions {
+            positions: answer!(Positions {
                 tail: load(&words.verified),
                 durable: load(&words.durable),
                 commit: load(&words.commit),
                 applied: load(&words.applied),
-            },
+            }),
             state_hash: format!("{:016x}", load(&words.state_hash)),
             present: self.controller.election().present().map(|node| node.0).collect(),
             sites: sites::status(now, &self.controller),
@@ -85,7 +86,7 @@ impl ControlThread {
             retention: self.storage.retention.status(),
             memory_bytes: resident_bytes(std::process::id()),
             disk: disk_health::status(self.controller.disk(), words, &self.storage.activity),
-            event_outputs: EventOutputs { file: output(file), stderr: stderr.map(output) },
+            event_outputs: answer!(EventOutputs { file: output(file), stderr: stderr.map(output) }),
             clock: self.monitor.clock.status(),
             controls: self.cluster.settings.status(self.security.names.setting()),
             session_names: self.security.names.status(),
@@ -110,7 +111,7 @@ impl ControlThread {
             slow_requests: self.monitor.slow.status(),
             capacities: limits::status(&self.controller, load(&words.feature_level)),
             missing_code: self.locations.missing_code.clone(),
-        }
+        })
     }
 
     pub(super) fn commit_position(&self) -> Position {
@@ -150,7 +151,7 @@ impl ControlThread {
             }
             _ => return None,
         };
-        Some(Divergence { code: code.to_string(), text })
+        Some(answer!(Divergence { code: code.to_string(), text }))
     }
 
     fn histories(&self, now: Nanos) -> Histories {
@@ -163,7 +164,7 @@ impl ControlThread {
                 .collect()
         };
         let advice = self.controller.advice(now);
-        Histories {
+        answer!(Histories {
             can_rejoin: advice == Some(Advice::Rejoin),
             next: self.controller.next_step(now),
             since_fork: self.since_fork(now, advice.as_ref()),
@@ -174,7 +175,7 @@ impl ControlThread {
             superseded: self.controller.superseded().map(|why| why.to_string()),
             rival: self.controller.rival_history(now).map(|it| it.node.0),
             split_brain: histories.rival().map(|rival| rival.node.0),
-        }
+        })
     }
 
     /// Advice that gives up a history always comes with what is known about both sides.
@@ -214,7 +215,7 @@ impl ControlThread {
 }
 
 fn output(writer: &LineWriter) -> EventOutput {
-    EventOutput { pending: writer.pending(), dropped: writer.dropped() }
+    answer!(EventOutput { pending: writer.pending(), dropped: writer.dropped() })
 }
 
 fn send_error(errno: u64) -> Option<String> {

@@ -3,16 +3,17 @@
 use core::net::SocketAddr;
 
 use super::security::keys::KeyHandler;
-use crate::admin::status::{Mold, Subscribers};
+use crate::node::answer::answer;
 use crate::subscription::access::KeyPasswords;
 use crate::subscription::state::SharedState;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_host::client::output_port::key_password;
 use quorate_host::config::Settings;
 use quorate_host::config::inherit::output_addresses;
 use quorate_host::names::{Endpoint, data_endpoints};
+use quorate_ops::admin::status::{Mold, Subscribers};
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_stream::auth::keys::Key;
 use quorate_subscription::currency::{Stale, Verdict};
 
@@ -108,19 +109,19 @@ impl SubscriberHandler {
 
     pub(crate) fn status(&self) -> Subscribers {
         let counters = self.state.lock().counters.clone();
-        Subscribers {
+        answer!(Subscribers {
             connected: counters.subscribers,
             limit: counters.limit,
             stalled: counters.stalled,
             logins: counters.logins,
             refusals: counters.refusals,
             messages: counters.messages,
-            mold: Mold {
+            mold: answer!(Mold {
                 datagrams: counters.mold_datagrams,
                 requests_answered: counters.mold_requests,
                 requests_ignored: counters.mold_requests_ignored,
                 failures: counters.mold_failures,
-            },
-        }
+            }),
+        })
     }
 }

@@ -13,15 +13,15 @@ use super::monitor::Monitor;
 use super::security::Security;
 use super::storage::NodeStorage;
 use super::subscribers::SubscriberHandler;
-use crate::edge::leader::LocationHandler;
 use crate::messages::MessagePort;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::threads::panic_guard::PanicGuard;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::link::Shared;
 use quorate_base::types::GroupId;
 use quorate_control::controller::Controller;
 use quorate_io::wake::Waker;
+use quorate_ops::edge::leader::LocationHandler;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// Everything that the control thread owns.
 pub(crate) struct ControlThread {

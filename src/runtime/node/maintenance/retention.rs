@@ -5,9 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::admin::status::{MemberProgress, PinnedBy, Retention};
+use crate::node::answer::answer;
 use crate::node::threads::checked_time::CheckedTime;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_control::message::Envelope;
 use quorate_control::monitor::peer_progress::PeerProgress;
@@ -17,6 +16,8 @@ use quorate_journal::Disk;
 use quorate_journal::segment::retention::Pin;
 use quorate_journal::snapshot::{SnapshotReader, snapshots};
 use quorate_machine::session::read_schema;
+use quorate_ops::admin::status::{MemberProgress, PinnedBy, Retention};
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::retainer::{
     Archive, Paced, Released, Retainer, RetentionEvent, RetentionView,
 };
@@ -173,17 +174,16 @@ impl RetentionHandler {
             Some(Pin::Snapshots) => (Some(PinnedBy::Snapshots), None),
             Some(Pin::Member(node)) => (Some(PinnedBy::Member), Some(node.0)),
         };
-        let members = seen
-            .peer_progress
-            .iter()
-            .map(|(node, held)| MemberProgress { node: node.0, durable: held.map(|held| held.0) });
-        Retention {
+        let members = seen.peer_progress.iter().map(|(node, held)| {
+            answer!(MemberProgress { node: node.0, durable: held.map(|held| held.0) })
+        });
+        answer!(Retention {
             first: first.0,
             snapshots: snapshots.iter().map(|position| position.0).collect(),
             pinned_by,
             member,
             failure: failure.clone(),
             members: members.collect(),
-        }
+        })
     }
 }

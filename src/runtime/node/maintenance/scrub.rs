@@ -6,10 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::truncation_report::{TruncationCounter, TruncationReporter, losses};
-use crate::admin::status::{Scrub, ScrubRound};
+use crate::node::answer::answer;
 use crate::node::catch_up::transport::TransferCommand;
 use crate::node::start::settings::{repair_worker, repairs_machine};
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::link::{RepairCommand, RepairReport, Shared, Wake};
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_control::catch_up::{CatchUpInput, CatchUpRequest};
@@ -19,6 +18,8 @@ use quorate_journal::Disk;
 use quorate_journal::recovery::RecoveryReport;
 use quorate_journal::repair::scrub::{Flaw, Round, ScrubEvent, Wrong};
 use quorate_journal::repair::worker::RepairWorker;
+use quorate_ops::admin::status::{Scrub, ScrubRound};
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The capacity of each channel. It is ample, because only one repair request is open at a time.
 const MAILBOX_DEPTH: usize = 64;
@@ -250,15 +251,17 @@ impl RepairHandler {
 
     pub(crate) fn status(&self) -> Scrub {
         let progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let round = |Round { bytes, segments, snapshots, flaws, took_ns, .. }| ScrubRound {
-            bytes,
-            segments,
-            snapshots,
-            flaws,
-            took_ms: took_ns / Nanos::MILLISECOND,
+        let round = |Round { bytes, segments, snapshots, flaws, took_ns, .. }| {
+            answer!(ScrubRound {
+                bytes,
+                segments,
+                snapshots,
+                flaws,
+                took_ms: took_ns / Nanos::MILLISECOND,
+            })
         };
         let (repaired, taken_bytes) = self.machine.counts();
-        Scrub {
+        answer!(Scrub {
             position: progress.position.map(|position| position.0),
             round: progress.round.map(round),
             last_round: progress.last.map(round),
@@ -268,6 +271,6 @@ impl RepairHandler {
             flaws: progress.flaws,
             repaired,
             taken_bytes,
-        }
+        })
     }
 }

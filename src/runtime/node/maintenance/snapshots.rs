@@ -12,12 +12,10 @@ use super::recording::Recording;
 use super::retention::RetentionWork;
 use super::run_search::RunSearch;
 use super::scrub::ScrubWorker;
-use crate::admin::protocol::response::Queued;
-use crate::admin::status::{SNAPSHOTS_FAILED, Snapshot, SnapshotProgress, Snapshots};
 use crate::erased::{AnyDisk, AnyService};
+use crate::node::answer::answer;
 use crate::node::threads::Common;
 use crate::node::threads::cycle_timer::Cycles;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::link::{Shared, ThreadOf};
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_control::monitor::backlog::BacklogPolicy;
@@ -28,6 +26,9 @@ use quorate_io::process::background;
 use quorate_io::wake::{Parker, Waker};
 use quorate_journal::repair::scrub::trouble_in;
 use quorate_journal::snapshot::{SnapshotError, Stamp};
+use quorate_ops::admin::protocol::response::Queued;
+use quorate_ops::admin::status::{SNAPSHOTS_FAILED, Snapshot, SnapshotProgress, Snapshots};
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::progress::Progress;
 use quorate_replica::snapshotter::{SnapshotEvent, Snapshotter};
 
@@ -367,28 +368,28 @@ impl SnapshotHandler {
     }
 
     pub(crate) fn status(&self, slowed_by: Option<NodeId>) -> Snapshots {
-        Snapshots {
-            progress: self.progress.get().map(|step| SnapshotProgress {
+        answer!(Snapshots {
+            progress: self.progress.get().map(|step| answer!(SnapshotProgress {
                 step: step.name.to_owned(),
                 done_bytes: step.done,
                 total_bytes: step.total,
-            }),
+            })),
             newest: self.newest.as_ref().map(summary),
             answered: self.answered,
             failure: self.failure.as_ref().map(|failure| failure.text.clone()),
             backlog_bytes: self.backlog.bytes(),
             slowed_by: slowed_by.map(|node| node.0),
-        }
+        })
     }
 }
 
 fn summary(stamp: &Stamp) -> Snapshot {
-    Snapshot {
+    answer!(Snapshot {
         position: stamp.before.position.0,
         sequence: stamp.before.sequence.0,
         state_hash: format!("{:016x}", stamp.state_hash),
         bytes: stamp.state_bytes,
-    }
+    })
 }
 
 pub(crate) fn unusable(position: Position, error: &dyn std::error::Error) -> String {

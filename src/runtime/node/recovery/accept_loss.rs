@@ -5,7 +5,6 @@ use std::io;
 use super::force_new_cluster::ForcedRecoveryError;
 use crate::node::start::open::{boot, recovery};
 use crate::node::{NodeError, check_service, host, state_limits};
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::Predecessor;
 use quorate_base::generations::may_be_forced_on;
 use quorate_base::types::Position;
@@ -17,6 +16,7 @@ use quorate_journal::snapshot::Stamp;
 use quorate_journal::state::node_state::{NodeState, NodeStateStore};
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::ReplayLog;
 
 pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> VoterHints {

@@ -6,11 +6,9 @@
 use super::comparison::compare;
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
-use crate::admin::recovery::{NOT_COMPARED, comparison_text};
 use crate::node::recovery::{divergence, restored_point};
 use crate::node::start::open::{Handles, Opened, boot, recovery};
 use crate::node::{NodeError, has_diverged, host};
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::loss::Loss;
 use quorate_base::generations::Discarded;
@@ -34,6 +32,8 @@ use quorate_journal::state::node_state::NodeState;
 use quorate_journal::state::start_notes::{forget_divergence, request_snapshot};
 use quorate_journal::sync::loss::Uncounted;
 use quorate_machine::service::Service;
+use quorate_ops::admin::recovery::{NOT_COMPARED, comparison_text};
+use quorate_ops::telemetry::event_sink::EventSink;
 
 #[doc(hidden)]
 pub use self::DiscardPlan as Surplus;

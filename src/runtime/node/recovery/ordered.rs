@@ -3,11 +3,9 @@
 use super::discard::{NeedsAll, discard, measure};
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
-use crate::admin::recovery::Progress;
 use crate::erased::{AnyEnvironment, AnyService};
 use crate::node::start::open::Handles;
 use crate::node::{NodeError, host};
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::history::{Plan, Scope};
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Generation, NodeId, Position};
@@ -16,6 +14,8 @@ use quorate_control::forced_recovery::online::{
 };
 use quorate_host::config::Settings;
 use quorate_machine::service::Service;
+use quorate_ops::admin::recovery::Progress;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 const OVERWRITER: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";
 

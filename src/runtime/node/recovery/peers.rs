@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::force_new_cluster::ForcedRecoveryError;
 use super::poll::ask_peers;
-use crate::admin::recovery::silent_majority;
 use crate::node::control::cluster::membership::configured;
 use crate::node::start::open::recovery;
 use crate::node::start::settings::node_settings;
@@ -21,6 +20,7 @@ use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::folders;
 use quorate_journal::recovery::readable_members;
 use quorate_journal::state::service_name;
+use quorate_ops::admin::recovery::silent_majority;
 
 /// What the other members have answered.
 #[derive(Debug)]

@@ -24,7 +24,15 @@ pub fn readdress(
     let directory = &settings.node.data_dir;
     directory.read_dir().map_err(host("opening node.data_dir"))?;
     let disk = FileDisk::open(directory).map_err(NodeError::Disk)?;
-    let logged = readable_members(&disk, &recovery(settings), Position(u64::MAX))
+    check_members(settings, &disk)?;
+    edit().map_err(host("rewriting the configuration file"))?;
+    write_marker(directory, READDRESS_MARKER).map_err(host("writing to node.data_dir"))
+}
+
+/// Not generic, so that reading the log is optimised whichever crate calls it.
+fn check_members(settings: &Settings, disk: &FileDisk) -> Result<(), NodeError> {
+    let directory = &settings.node.data_dir;
+    let logged = readable_members(disk, &recovery(settings), Position(u64::MAX))
         .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
     let configured = |node| settings.members.iter().any(|member| member.id == node);
     if let Some(node) = logged.members().map(ListedMember::node).find(|node| !configured(*node)) {
@@ -34,6 +42,5 @@ pub fn readdress(
         );
         return Err(host("comparing the members")(std::io::Error::other(why)));
     }
-    edit().map_err(host("rewriting the configuration file"))?;
-    write_marker(directory, READDRESS_MARKER).map_err(host("writing to node.data_dir"))
+    Ok(())
 }

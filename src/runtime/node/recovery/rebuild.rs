@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use crate::node::recovery::divergence;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::Predecessor;
 use quorate_base::link::NoWake;
 use quorate_base::types::{Position, Sequence};
@@ -13,6 +12,7 @@ use quorate_io::disk::files::FileDisk;
 use quorate_journal::output::{OutputSettings, OutputStore, QueueWakers};
 use quorate_journal::segment::files::gone_below;
 use quorate_journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The snapshot that the state is rebuilt from, or the start of the log.
 #[derive(Clone, Copy, Debug, Default)]

@@ -19,7 +19,6 @@ use crate::node::control::cluster::address_book::reachable;
 use crate::node::start::open::recovery;
 use crate::node::start::settings::{carrier_settings, repair_worker, repairs_machine};
 use crate::node::{NodeError, NodeOptions, host};
-use crate::telemetry::event_sink::{EventSink, Outputs};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::MemberList;
 use quorate_base::link::{NoWake, Shared, SharedWords};
@@ -32,6 +31,7 @@ use quorate_io::clock::SystemClock;
 use quorate_journal::Disk;
 use quorate_journal::recovery::{DamagedRange, readable_members};
 use quorate_journal::repair::worker::RepairWorker;
+use quorate_ops::telemetry::event_sink::{EventSink, Outputs};
 
 /// Sleep when there is nothing to do.
 const IDLE_SLEEP: Duration = Duration::from_millis(1);

@@ -16,8 +16,6 @@ use crate::node::recovery::skip_files::skip_files;
 use crate::node::recovery::startup_repair::{Damaged, mend};
 use crate::node::threads::monitoring::Monitoring;
 use crate::node::{MARKER_NAMES, NodeError, NodeOptions, description, host};
-use crate::telemetry::event_queue::EventQueue;
-use crate::telemetry::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs};
 use quorate_base::link::{Shared, Wake};
 use quorate_base::types::{CutEpoch, Generation, Incarnation, Position};
 use quorate_host::config::Settings;
@@ -38,6 +36,10 @@ use quorate_journal::state::node_state::{NodeState, NodeStateStore};
 use quorate_journal::state::service_name;
 use quorate_journal::{Disk, HotTier, parse_segment_name};
 use quorate_node::replay::{Recovery, RecoveryStart, recover};
+use quorate_ops::telemetry::event_queue::EventQueue;
+use quorate_ops::telemetry::event_sink::{
+    EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
+};
 
 /// The entries of a data directory other than the log and the node state. Directories end in `/`.
 pub const OWN_NAMES: [&str; 10] = [

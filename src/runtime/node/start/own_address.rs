@@ -7,11 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::node::{NodeError, NodeOptions};
-use crate::terminal::complain;
 use quorate_base::types::NodeId;
 use quorate_host::config::Settings;
 use quorate_host::names::Names;
 use quorate_io::net::interface::{interfaces, unplugged};
+use quorate_ops::terminal::complain;
 
 /// How long a node waits for its own name. A restarted pod's record can be stale for a while.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -1,6 +1,6 @@
 //! Derives the settings of each component from the node's configuration.
 
-use crate::admin::status::Identity;
+use crate::node::answer::answer;
 use crate::node::catch_up::transport::TransferSettings;
 use crate::node::control::cluster::address_book::configured;
 use quorate_base::frame::controls::GroupControl;
@@ -23,6 +23,7 @@ use quorate_journal::state::description::Description;
 use quorate_machine::service::ServiceKind;
 use quorate_machine::session::{SessionLimits, StateLimits};
 use quorate_node::settings::{NodeMember, NodeSettings, Seeds};
+use quorate_ops::admin::status::Identity;
 use quorate_replica::retainer::RetainerSettings;
 use quorate_replica::snapshotter::SnapshotSettings;
 
@@ -172,7 +173,7 @@ pub(crate) fn retainer_settings(settings: &Settings) -> RetainerSettings {
 }
 
 pub(crate) fn identity(settings: &Settings, service: &str, multicast: bool) -> Identity {
-    Identity {
+    answer!(Identity {
         node: settings.node.id.0,
         name: settings.own().name.clone(),
         group: format!("{:016x}", settings.group.id.0),
@@ -182,5 +183,5 @@ pub(crate) fn identity(settings: &Settings, service: &str, multicast: bool) -> I
         transport: if multicast { "multicast" } else { "unicast" }.to_owned(),
         process: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-    }
+    })
 }

@@ -8,12 +8,6 @@ use crossbeam_channel::bounded;
 use super::application::{Assemble, Assembled, Inputs};
 use super::open::{Front, MODULES_FOLDER, Opened};
 use super::settings::{carrier_settings, identity, node_settings, retainer_settings};
-use crate::edge::leader::LocationHandler;
-use crate::edge::leader::log_server::LogServer;
-use crate::edge::net::listener::{EdgeListener, node_server};
-use crate::edge::supervisor::{
-    SupervisorHandle, SupervisorOptions, SupervisorRunner, open_supervisor,
-};
 use crate::erased::{AnyDisk, AnyService};
 use crate::messages::MessagePort;
 use crate::node::catch_up::CatchUpHandler;
@@ -79,6 +73,12 @@ use quorate_machine::service::schema::BuildSchema;
 use quorate_machine::session::State;
 use quorate_node::parts::{Connections, RecoveredLog, ReplayedState};
 use quorate_node::settings::NodeSettings;
+use quorate_ops::edge::leader::LocationHandler;
+use quorate_ops::edge::leader::log_server::LogServer;
+use quorate_ops::edge::net::listener::{EdgeListener, node_server};
+use quorate_ops::edge::supervisor::{
+    SupervisorHandle, SupervisorOptions, SupervisorRunner, open_supervisor,
+};
 use quorate_replica::clients::names::NameLink;
 use quorate_replica::maintenance::output_start::StartedOutput;
 use quorate_replica::maintenance::recorder::Records;

@@ -26,7 +26,6 @@ pub(crate) use self::core_thread::{CoreThread, idle_kind};
 use self::cycle_timer::Cycles;
 use self::disk_activity::DiskActivity;
 use crate::erased::{AnyDisk, AnyView};
-use crate::telemetry::histogram::Histogram;
 use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
 use quorate_base::types::{Nanos, Position};
 use quorate_host::config::Settings;
@@ -37,6 +36,7 @@ use quorate_io::wake::{Parker, Waker, Woke};
 use quorate_journal::HotTier;
 use quorate_journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
 use quorate_journal::sync::Syncer;
+use quorate_ops::telemetry::histogram::Histogram;
 
 /// The longest sleep of an idle sync thread, in nanoseconds. New entries or a shutdown wake it.
 const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;

@@ -3,16 +3,16 @@
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use crate::admin::health_socket::HealthSocket;
-use crate::admin::vitals::{Phase, Vitals};
-#[cfg(feature = "http")]
-use crate::http::bridge::ControlEnd;
-#[cfg(feature = "http")]
-use crate::http::server::HttpServer;
 #[cfg(feature = "http")]
 use crate::node::NodeError;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
+use quorate_ops::admin::health_socket::HealthSocket;
+use quorate_ops::admin::vitals::{Phase, Vitals};
+#[cfg(feature = "http")]
+use quorate_ops::http::bridge::ControlEnd;
+#[cfg(feature = "http")]
+use quorate_ops::http::server::HttpServer;
 
 /// The threads end when this is dropped.
 #[derive(Default)]

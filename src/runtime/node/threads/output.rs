@@ -9,8 +9,7 @@ use crossbeam_channel::Receiver;
 
 use super::checked_time::CheckedTime;
 use super::polling::NAP_NS;
-use crate::admin::status::OutputHistory;
-use crate::telemetry::event_sink::EventSink;
+use crate::node::answer::answer;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
 use quorate_io::clock::SystemClock;
@@ -19,6 +18,8 @@ use quorate_journal::Disk;
 use quorate_journal::output::{
     History, OutputEvent, OutputMaintainer, OutputStore, OutputWriter, StallWatch,
 };
+use quorate_ops::admin::status::OutputHistory;
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::output_start::OutputReport;
 
 /// The parkers and wakers of the store's threads.
@@ -150,12 +151,12 @@ impl OutputHandler {
             missing if missing > found.lost => "filling",
             _ => "lost",
         };
-        OutputHistory {
+        answer!(OutputHistory {
             state: state.to_owned(),
             missing: found.missing,
             lost: found.lost,
             filled: found.filled,
-        }
+        })
     }
 
     pub(crate) fn report(&mut self, now: Nanos, events: &mut EventSink) {

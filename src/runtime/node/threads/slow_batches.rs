@@ -9,7 +9,6 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::longest_cycle::Cycle;
-use crate::telemetry::slow_files::{SlowFiles, SlowRecord};
 use quorate_base::types::Nanos;
 use quorate_host::config::Settings;
 use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter, STACK_BYTES};
@@ -17,6 +16,7 @@ use quorate_io::clock::WallOffset;
 use quorate_io::process::cpu::{RunQueue, ThreadNumber};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_ops::telemetry::slow_files::{SlowFiles, SlowRecord};
 use quorate_replica::Core;
 use quorate_replica::waits::{Hold, LastCycle, Opening, Waits, Window};
 use quorate_stream::transport::network::Network;

@@ -2,12 +2,12 @@
 //!
 //! It answers from memory, so that the control thread does not wait for the disk.
 
-use crate::admin::protocol::response::Exported;
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::edge::guard::GuardKey;
 use crate::node::control::security::certificates::CertificateHandler;
 use quorate_base::frame::locations::RecordId;
 use quorate_host::config::Settings;
+use quorate_ops::admin::protocol::response::Exported;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::edge::guard::GuardKey;
 use quorate_stream::auth::keys::Keyring;
 
 #[derive(Debug)]

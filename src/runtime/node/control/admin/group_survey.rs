@@ -7,11 +7,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use crate::admin::group::{GroupStatus, Observation};
-use crate::admin::members::Member;
-use crate::admin::protocol::codec::{self, Forward};
-use crate::admin::protocol::{Request, Response};
-use crate::admin::status::{Restart, Status};
+use crate::node::answer::answer;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
 use crate::node::control::cluster::membership::Membership;
@@ -19,6 +15,11 @@ use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
 use quorate_io::random::random_u64;
+use quorate_ops::admin::group::{GroupStatus, Observation};
+use quorate_ops::admin::members::Member;
+use quorate_ops::admin::protocol::codec::{self, Forward};
+use quorate_ops::admin::protocol::{Request, Response};
+use quorate_ops::admin::status::{Restart, Status};
 
 /// How long a survey waits. A live member sends a control message within this time.
 const TIMEOUT_NS: u64 = 1500 * Nanos::MILLISECOND;
@@ -115,8 +116,7 @@ impl GroupSurvey {
             self.failures.retain(|node, (at, _)| members.addresses.heard(*node) <= Some(*at));
             for row in self.last_table.members.iter_mut().filter(|row| row.restart.is_none()) {
                 if let Some((_, why)) = self.failures.get(&NodeId(row.node)) {
-                    row.restart =
-                        Some(Restart { failure: Some(why.clone()), ..Restart::default() });
+                    row.restart = Some(answer!(Restart { failure: Some(why.clone()) }));
                 }
             }
             (self.running, self.number) = (None, self.number + 1);

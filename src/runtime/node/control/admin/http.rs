@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use crate::http::bridge::{ControlEnd, Job};
 use crate::node::control::security::Security;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
 use quorate_journal::output::OutputReader;
+use quorate_ops::http::bridge::{ControlEnd, Job};
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The shortest time between two events about refusals.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

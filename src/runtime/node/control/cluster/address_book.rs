@@ -8,7 +8,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER};
 use quorate_base::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
@@ -18,6 +17,7 @@ use quorate_control::changes::Changes;
 use quorate_host::config::{MemberSettings, Settings};
 use quorate_host::names::{Endpoint, Names, Resolution};
 use quorate_io::disk::ownership::Owner;
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 
 /// Written by `quorate readdress`: the configuration's addresses override the logged ones.

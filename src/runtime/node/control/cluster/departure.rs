@@ -6,13 +6,14 @@ use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
 use super::event_gate::EventGate;
-use crate::admin::protocol::response::RestartCheck;
-use crate::admin::protocol::{Answer, Hex, Refusal, Response};
-use crate::admin::status::Restart;
+use crate::node::answer::answer;
 use crate::node::process::{OwnProcess, Running, Verdict};
 use quorate_base::link::{EventSender, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
+use quorate_ops::admin::protocol::response::RestartCheck;
+use quorate_ops::admin::protocol::{Answer, Hex, Refusal, Response};
+use quorate_ops::admin::status::Restart;
 
 /// The longest that a leader tries to transfer its leadership. A container has 10 s to stop.
 const TRANSFER_NS: u64 = 5 * Nanos::SECOND;
@@ -73,7 +74,7 @@ impl Departure {
 
     pub(crate) fn status(&self, now: Nanos) -> Restart {
         let is_requested = self.process.as_ref().is_some_and(|process| process.is_requested());
-        Restart {
+        answer!(Restart {
             instance: self.process.as_ref().map(|process| format!("{:016x}", process.instance)),
             under_way: is_requested || self.leaving.is_some() || self.event_gate.is_closed(),
             claimed: self.claimed_at.is_some_and(|at| now.since(at) < CLAIM_NS),
@@ -81,7 +82,7 @@ impl Departure {
             failure: self.process.as_ref().and_then(|process| process.failure.clone()),
             never_leads: self.process.as_ref().is_some_and(|process| process.never_leads),
             build: self.process.as_ref().map(|process| process.build()).unwrap_or_default(),
-        }
+        })
     }
 
     /// The admin commands `restart claim` and `restart release`.

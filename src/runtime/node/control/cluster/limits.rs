@@ -1,8 +1,6 @@
 //! The limits that can rise: the admin command that raises one, their part of the status, and their event.
 
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::status::Capacity;
-use crate::telemetry::event_sink::EventSink;
+use crate::node::answer::answer;
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::Who;
 use quorate_base::link::CoreToControl;
@@ -11,6 +9,9 @@ use quorate_control::admission::Constant;
 use quorate_control::cluster::limits::{Limit, LimitRefusal};
 use quorate_control::controller::Controller;
 use quorate_machine::service::outbox::Outbox;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::admin::status::Capacity;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The admin command `raise-limit NAME VALUE`. The status shows when it takes effect.
 ///
@@ -67,12 +68,12 @@ pub(crate) fn status(controller: &Controller, level: u64) -> Vec<Capacity> {
         // An older level has a smaller queue, which nobody can raise.
         let is_fixed = limit.id == LimitId::EVENTS && level < limit.id.level();
         let fixed = is_fixed.then(|| Outbox::standard_limit(level));
-        Capacity {
+        answer!(Capacity {
             name: limit.name.to_owned(),
             limit: fixed.unwrap_or(limit.in_force),
             room: fixed.unwrap_or(limit.room),
             used: limit.is_measured.then(|| limits.usage.get(limit.id)),
-        }
+        })
     };
     limits.all.iter().map(describe).collect()
 }

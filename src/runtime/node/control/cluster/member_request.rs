@@ -3,8 +3,6 @@
 use std::net::SocketAddr;
 
 use super::sites::check_level;
-use crate::admin::members::ChangeAccepted;
-use crate::admin::protocol::{Addresses, Answer, MemberAction, MemberRequest, Refusal, Response};
 use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
@@ -13,6 +11,10 @@ use quorate_control::changes::MembershipChange;
 use quorate_control::controller::Controller;
 use quorate_control::sites::edit::SiteEdit;
 use quorate_host::names::Endpoint;
+use quorate_ops::admin::members::ChangeAccepted;
+use quorate_ops::admin::protocol::{
+    Addresses, Answer, MemberAction, MemberRequest, Refusal, Response,
+};
 
 /// The longest time for which the leader keeps a change open.
 const WAIT_MS_MAX: u64 = 600_000;
@@ -58,7 +60,7 @@ pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Cont
     if let Some(site) = site {
         changes.set_site_edit(SiteEdit::Assign(change.node(), site));
     }
-    Ok(Response::ChangeAccepted(ChangeAccepted { number, node: change.node().0 }))
+    Ok(Response::ChangeAccepted(ChangeAccepted::new(number, change.node().0)))
 }
 
 /// Refuses a change that would make the nodes of a drill send to another host.

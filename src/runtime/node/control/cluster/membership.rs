@@ -8,10 +8,7 @@ use serde_json::Value;
 
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
-use crate::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
-use crate::admin::protocol::codec::to_json;
 use crate::node::control::core_link::CoreLink;
-use crate::telemetry::event_sink::{AuditOutcome, EventSink};
 use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::link::{CoreRole, ListInForce, SharedWords, Wake};
@@ -19,6 +16,9 @@ use quorate_base::types::{Commit, Nanos, NodeId, Position};
 use quorate_control::changes::{ChangeProgress, Changes};
 use quorate_control::controller::{Controller, Input};
 use quorate_host::config::Settings;
+use quorate_ops::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
+use quorate_ops::admin::protocol::codec::to_json;
+use quorate_ops::telemetry::event_sink::{AuditOutcome, EventSink};
 
 /// The members' addresses.
 pub(crate) struct Membership {
@@ -110,7 +110,7 @@ impl Membership {
             let address = Some(SocketAddr::from(located.data));
             let address = address.filter(|at| !at.ip().is_unspecified());
             let reachable = Some(controller.election().is_present(NodeId(member.node)));
-            LocatedMember { member, address, reachable }
+            LocatedMember::new(member, address, reachable)
         };
         let members = Member::all(changes.list()).zip(self.addresses.located().all());
         let (number, status) = changes.fate();
@@ -119,12 +119,11 @@ impl Membership {
             ChangeProgress::Done => (ChangeState::Done, None),
             ChangeProgress::Refused(why) => (ChangeState::Refused, Some(why)),
         };
-        Members {
-            members: members.map(locate).collect(),
-            from: if changes.is_logged() { "log" } else { "configuration" }.to_owned(),
-            change: ChangeStatus { number, state, why: why.map(|why| why.to_string()) },
-            fixed_slave_voters: controller.fixed_slave_voters().map(|node| node.0).collect(),
-        }
+        let members = members.map(locate).collect();
+        let from = if changes.is_logged() { "log" } else { "configuration" }.to_owned();
+        let change = ChangeStatus::new(number, state, why.map(|why| why.to_string()));
+        let fixed_slave_voters = controller.fixed_slave_voters().map(|node| node.0).collect();
+        Members::new(members, from, change, fixed_slave_voters)
     }
 }
 

@@ -4,12 +4,6 @@
 use std::sync::atomic::Ordering;
 
 use super::address_book::AddressBook;
-use crate::admin::protocol::response::OfferedPlan;
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::recovery::{
-    Plan, PlanRequest, PlannedMember, Progress, SurplusState, lost_forks, outdated_forks,
-    silent_majority, time_text,
-};
 use crate::node::recovery::force_new_cluster::ForcedRecoveryError;
 use crate::node::recovery::forced_state::SharedForced;
 use crate::node::recovery::poll::{PortProbe, check_silent};
@@ -23,6 +17,12 @@ use quorate_control::forced_recovery::survivor;
 use quorate_control::monitor::disk::DiskState;
 use quorate_host::config::Settings;
 use quorate_io::random::random_u64;
+use quorate_ops::admin::protocol::response::OfferedPlan;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::admin::recovery::{
+    Plan, PlanRequest, PlannedMember, Progress, SurplusState, lost_forks, outdated_forks,
+    silent_majority, time_text,
+};
 
 /// A plan that nobody has asked for during this time is dropped.
 const HELD_NS: u64 = 10 * Nanos::SECOND;

@@ -1,13 +1,14 @@
 //! The service version: the admin command that raises it, its part of the status, and its events.
 
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::status;
-use crate::telemetry::event_sink::EventSink;
+use crate::node::answer::answer;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::versions::{ApplyStop, VersionRange};
 use quorate_base::link::CoreToControl;
 use quorate_base::types::Sequence;
 use quorate_control::controller::Controller;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::admin::status;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The admin command `set service-version N`. The status shows when it takes effect.
 pub(crate) fn request(controller: &mut Controller, version: u32, by: Who) -> Answer {
@@ -28,9 +29,9 @@ pub(crate) fn report(notification: &CoreToControl, events: &mut EventSink) {
     }
 }
 
-pub(crate) const fn status(controller: &Controller) -> status::ServiceVersion {
+pub(crate) fn status(controller: &Controller) -> status::ServiceVersion {
     let (in_force, VersionRange { oldest, newest }) = controller.service_versions();
-    status::ServiceVersion { in_force, oldest, newest }
+    answer!(status::ServiceVersion { in_force, oldest, newest })
 }
 
 pub(crate) fn report_stop(why: ApplyStop, events: &mut EventSink) {

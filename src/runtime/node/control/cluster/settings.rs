@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::admin::protocol::{Answer, Refusal, Response, Setting};
-use crate::admin::status::{Control, Controls};
+use crate::node::answer::answer;
 use quorate_base::frame::controls::{GroupControl, InForce, Who};
 use quorate_base::link::{CoreToControl, Durability};
 use quorate_control::controller::Controller;
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response, Setting};
+use quorate_ops::admin::status::{Control, Controls};
 
 /// The current value of each setting, and who set it.
 #[derive(Debug)]
@@ -52,12 +53,12 @@ impl ClusterSettings {
     }
 
     pub(crate) fn status(&self, expired_names: Option<Control>) -> Controls {
-        Controls {
+        answer!(Controls {
             durability: self.describe(GroupControl::Durability),
             takeover: self.describe(GroupControl::Takeover),
             start_wait: self.describe(GroupControl::StartWait),
             expired_names,
-        }
+        })
     }
 
     fn describe(&self, control: GroupControl) -> Control {
@@ -68,13 +69,13 @@ impl ClusterSettings {
         };
         let change = logged.filter(|set| !set.by.bytes().is_empty());
         let time = |set: InForce| Timestamp::UNIX_EPOCH + Duration::from_nanos(set.time.0);
-        Control {
+        answer!(Control {
             value: control.text(logged.map_or(initial, |set| set.value)),
             from: if change.is_some() { "log" } else { origin }.to_owned(),
             by: change.map(|set| set.by.to_string()),
             entry: change.map(|set| set.sequence.0),
             since: change.map(|set| format!("{:.3}", time(set))),
-        }
+        })
     }
 }
 

@@ -4,13 +4,14 @@
 //! proof therefore polls `status stopping`. The leader then stays, and so do its followers, until
 //! the caller has read the result and sent `status stopped`.
 
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::status;
-use crate::telemetry::event_sink::EventSink;
+use crate::node::answer::answer;
 use quorate_base::frame::controls::Who;
 use quorate_base::types::{Nanos, NodeId, Position, Sequence};
 use quorate_control::controller::{ClusterStopRefusal, Controller};
 use quorate_control::output::Stop;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::admin::status;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// How long the leader waits for a caller, after the last poll before the stop was complete.
 const CALLER_NS: u64 = 5 * Nanos::SECOND;
@@ -76,13 +77,15 @@ impl GroupStop {
     }
 
     pub(crate) fn status(&self, controller: &Controller) -> status::GroupStop {
-        let end = self.end.map(|(at, entry)| status::GroupEnd { position: at.0, entry: entry.0 });
-        status::GroupStop {
+        let end = self
+            .end
+            .map(|(at, entry)| answer!(status::GroupEnd { position: at.0, entry: entry.0 }));
+        answer!(status::GroupStop {
             under_way: controller.is_stopping_cluster(),
             failure: self.failure.clone(),
             end,
             left_out: controller.not_stopped().iter().map(|node| node.0).collect(),
-        }
+        })
     }
 }
 

@@ -1,8 +1,6 @@
 //! The admin commands `sites`, `site` and `site-rejoin`.
 
-use crate::admin::members::ChangeAccepted;
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::sites::{Site, SiteList};
+use crate::node::answer::answer;
 use quorate_base::frame::levels::SITES_LEVEL;
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::members::sites::{SiteName, Sites};
@@ -10,6 +8,9 @@ use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::MembershipChange;
 use quorate_control::controller::{Controller, Resistance};
 use quorate_control::sites::edit::SiteEdit;
+use quorate_ops::admin::members::ChangeAccepted;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::admin::sites::{Site, SiteList};
 
 /// How long a change of the site record may take to commit.
 const EDIT_NS: u64 = 30 * Nanos::SECOND;
@@ -23,7 +24,7 @@ pub(crate) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
         };
         let current = those(&|node| sites.is_eligible(node) && progress.is_current(now, node));
         let lag = sites.members(site).filter_map(|node| progress.lag(now, node)).min();
-        Site {
+        answer!(Site {
             name: site.to_string(),
             state: state(list, sites, site, controller.is_switching_sites()).to_owned(),
             members: those(&|_| true),
@@ -35,7 +36,7 @@ pub(crate) fn status(now: Nanos, controller: &Controller) -> Vec<Site> {
             current,
             lag_entries: lag.map(|lag| lag.entries),
             lag_seconds: lag.map(|lag| (lag.ns / Nanos::MILLISECOND) as f64 / 1e3),
-        }
+        })
     };
     sites.names().map(describe).collect()
 }
@@ -82,7 +83,7 @@ fn propose(now: Nanos, edit: SiteEdit, controller: &mut Controller) -> Answer {
     let number =
         changes.ask(now, MembershipChange::Sites(own), EDIT_NS).map_err(Refusal::declined)?;
     changes.set_site_edit(edit);
-    Ok(Response::ChangeAccepted(ChangeAccepted { number, node: own.0 }))
+    Ok(Response::ChangeAccepted(ChangeAccepted::new(number, own.0)))
 }
 
 pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) -> Answer {

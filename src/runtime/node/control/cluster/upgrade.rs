@@ -3,11 +3,7 @@
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::admin::members::Member;
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::status::Upgrade;
-use crate::admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
-use crate::edge::leader::LocationHandler;
+use crate::node::answer::answer;
 use quorate_base::frame::levels::{
     LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, NEWEST_LEVEL, OUTPUT_LEVEL,
 };
@@ -15,6 +11,13 @@ use quorate_base::link::{OldClientWords, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::cluster::feature_level::Obstacle;
 use quorate_control::controller::Controller;
+use quorate_ops::admin::members::Member;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::admin::status::Upgrade;
+use quorate_ops::admin::upgrade::{
+    EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus,
+};
+use quorate_ops::edge::leader::LocationHandler;
 
 /// What level 5 enables in every cluster.
 const ENABLES: &[&str] = &[
@@ -70,12 +73,12 @@ impl View<'_> {
         } else {
             UpgradeState::Unknown
         };
-        Upgrade { state, feature_level, newest_level: NEWEST_LEVEL }
+        answer!(Upgrade { state, feature_level, newest_level: NEWEST_LEVEL })
     }
 
     /// The admin command `upgrade`.
     pub(crate) fn status(self) -> UpgradeStatus {
-        let Upgrade { state, feature_level, newest_level } = self.summary();
+        let Upgrade { state, feature_level, newest_level, .. } = self.summary();
         let (leads, is_open) = (self.leads(), state != UpgradeState::Finalized);
         let packs_runs = self.words.packs_runs.load(Ordering::Relaxed) != 0;
         let enables = ENABLES.iter().chain((self.may_pack && !packs_runs).then_some(&ENABLES_RUNS));
@@ -84,7 +87,7 @@ impl View<'_> {
         let enables = enables.filter(|_| feature_level < LEVEL_6).chain([&ENABLES_AT_LEVEL_7]);
         let enables = enables.filter(|_| feature_level < LEVEL_7).chain([&ENABLES_AT_LEVEL_8]);
         let blockers = if is_open { self.blockers(state) } else { Vec::new() };
-        UpgradeStatus {
+        answer!(UpgradeStatus {
             node: self.controller.members().own().0,
             state,
             feature_level,
@@ -96,7 +99,7 @@ impl View<'_> {
             old_clients: self.words.old_clients.iter().filter_map(old_client).collect(),
             enables: enables.filter(|_| is_open).map(|text| (*text).to_owned()).collect(),
             blockers: blockers.into_iter().map(|blocker| blocker.text).collect(),
-        }
+        })
     }
 
     /// Whether this node leads an upgraded cluster that it may finalize without an operator.
@@ -137,22 +140,24 @@ impl View<'_> {
         let describe = |member: Member| {
             let node = NodeId(member.node);
             let feature_level = self.controller.levels().of(node);
-            MemberRelease {
+            answer!(MemberRelease {
                 node: member.node,
                 name: member.name,
                 release: feature_level.map(|level| release_of(level).to_owned()),
                 feature_level,
                 reachable: self.controller.election().is_present(node),
-            }
+            })
         };
         listed.filter(|member| !member.is_removed()).map(describe).collect()
     }
 
     fn edges(self) -> Vec<EdgeRelease> {
-        let edges = self.locations.edge_levels().map(|(location, level)| EdgeRelease {
-            location: location.as_str().to_owned(),
-            release: level.map(|level| edge_release_of(level).to_owned()),
-            older: level.is_some_and(|level| level < LEVEL_5),
+        let edges = self.locations.edge_levels().map(|(location, level)| {
+            answer!(EdgeRelease {
+                location: location.as_str().to_owned(),
+                release: level.map(|level| edge_release_of(level).to_owned()),
+                older: level.is_some_and(|level| level < LEVEL_5),
+            })
         });
         edges.collect()
     }
@@ -215,7 +220,7 @@ fn old_client(row: &OldClientWords) -> Option<OldClient> {
     let ip =
         Ipv6Addr::from_bits(u128::from(load(&row.ip_high)) << 64 | u128::from(load(&row.ip_low)));
     let address = SocketAddr::new(ip.to_canonical(), load(&row.port) as u16);
-    Some(OldClient { session, address: address.to_string() })
+    Some(answer!(OldClient { session, address: address.to_string() }))
 }
 
 /// The release of a node that reports this feature level.

@@ -2,14 +2,15 @@
 
 use std::io;
 
-use crate::admin::status::Clock;
+use crate::node::answer::answer;
 use crate::node::threads::checked_time::CheckedTime;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::types::{Nanos, NodeId, Timestamp};
 use quorate_control::election::Member;
 use quorate_control::monitor::clock::{ClockGuard, TOLERANCE_NS};
 use quorate_io::clock::{Anchor, Anchoring, STEP_NS, SystemClock, WallOffset};
 use quorate_io::clock_sync::ClockSync;
+use quorate_ops::admin::status::Clock;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// How long a problem must last before it is reported, ns. Delayed messages cause short ones.
 const REPORT_AFTER_NS: u64 = Nanos::SECOND;
@@ -109,24 +110,24 @@ impl ClockMonitor {
     }
 
     pub(crate) fn status(&self) -> Clock {
-        Clock {
+        answer!(Clock {
             skew_ms: self.skew.size_ms,
             cluster_time_ahead_ms: self.ahead.size_ms,
             ..sync_status(ClockSync::read())
-        }
+        })
     }
 }
 
 /// The fields of the status that come from the kernel.
 fn sync_status(reading: io::Result<ClockSync>) -> Clock {
-    let state = |name: &str| Clock { sync: Some(name.to_owned()), ..Clock::default() };
+    let state = |name: &str| answer!(Clock { sync: Some(name.to_owned()) });
     match reading {
-        Ok(sync) => Clock {
+        Ok(sync) => answer!(Clock {
             max_error_us: Some(sync.max_error_us),
             estimated_error_us: Some(sync.estimated_error_us),
             ..state(if sync.is_synchronised { "synchronised" } else { "unsynchronised" })
-        },
-        Err(error) => Clock { sync_failure: Some(error.to_string()), ..state("unknown") },
+        }),
+        Err(error) => answer!(Clock { sync_failure: Some(error.to_string()), ..state("unknown") }),
     }
 }
 

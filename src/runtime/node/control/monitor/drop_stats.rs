@@ -1,10 +1,10 @@
 //! Counts and reports the datagrams at the control port that are not a member's message.
 
-use crate::admin::protocol::codec::to_json;
-use crate::admin::status::ControlDropped;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::types::Nanos;
 use quorate_control::message::{CONTROL_VERSION, ControlError};
+use quorate_ops::admin::protocol::codec::to_json;
+use quorate_ops::admin::status::ControlDropped;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// Least time between two reports, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
@@ -46,7 +46,7 @@ impl DropStats {
     }
 
     fn due_report(&mut self, now: Nanos) -> Option<String> {
-        let ControlDropped { garbage, version, group, stranger } = self.counts;
+        let ControlDropped { garbage, version, group, stranger, .. } = self.counts;
         let total = garbage + version + group + stranger;
         if total == self.reported || now < self.report_at {
             return None;
@@ -69,6 +69,7 @@ impl DropStats {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::answer::answer;
     use quorate_base::types::GroupId;
 
     #[test]
@@ -92,7 +93,8 @@ mod tests {
             "{second}"
         );
         assert_eq!(dropped.due_report(Nanos(9 * REPORT_NS)), None, "nothing new");
-        let counts = ControlDropped { garbage: 1, version: 1000, group: 1000, stranger: 1000 };
+        let counts =
+            answer!(ControlDropped { garbage: 1, version: 1000, group: 1000, stranger: 1000 });
         assert_eq!(dropped.status(), counts);
     }
 }

@@ -1,9 +1,10 @@
 //! Decides whether a node is alive and ready, for `/readyz` and `quorate health`.
 
-use crate::admin::status::Health;
-use crate::telemetry::liveness::{core_age_ns, core_problem};
+use crate::node::answer::answer;
 use quorate_base::link::SharedWords;
 use quorate_base::types::Nanos;
+use quorate_ops::admin::status::Health;
+use quorate_ops::telemetry::liveness::{core_age_ns, core_problem};
 use quorate_subscription::currency::{Lag, Verdict};
 
 #[derive(Debug)]
@@ -33,13 +34,13 @@ impl HealthHandler {
             problems.push("the leader has no space for its log, and rejects commands".to_owned());
         }
         problems.extend(storage);
-        Health {
+        answer!(Health {
             alive,
             ready: problems.is_empty(),
             problems,
             core_cycle_age_ms: core_age_ns(words, now).map(|ns| ns / Nanos::MILLISECOND),
             apply_lag_ms: self.lag.ns(now).map(|ns| ns / Nanos::MILLISECOND),
-        }
+        })
     }
 }
 

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
-use crate::admin::status;
-use crate::telemetry::histogram::{BOUNDS_NS, Histogram};
+use crate::node::answer::answer;
 use quorate_base::link::{SharedWords, StageWords};
 use quorate_base::types::Nanos;
+use quorate_ops::admin::status;
+use quorate_ops::telemetry::histogram::{BOUNDS_NS, Histogram};
 
 /// Bounds the control thread's work, and its reads of the core's cache lines.
 const SCAN_INTERVAL_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -50,7 +51,7 @@ impl LatencyHandler {
     }
 
     pub(crate) fn status(&self) -> status::Latency {
-        status::Latency { commit: describe(&self.commit), sync: describe(&self.sync) }
+        answer!(status::Latency { commit: describe(&self.commit), sync: describe(&self.sync) })
     }
 }
 
@@ -63,7 +64,12 @@ fn times(row: &StageWords) -> Option<(u64, u64)> {
 
 fn describe(histogram: &Histogram) -> status::Histogram {
     let (counts, sum_ns) = (histogram.counts(), histogram.sum_ns());
-    status::Histogram { count: counts.iter().sum(), sum_ns, bounds_ns: BOUNDS_NS.to_vec(), counts }
+    answer!(status::Histogram {
+        count: counts.iter().sum(),
+        sum_ns,
+        bounds_ns: BOUNDS_NS.to_vec(),
+        counts
+    })
 }
 
 #[cfg(test)]

@@ -22,17 +22,17 @@ use self::service::ServiceMonitor;
 use self::slow::SlowMonitor;
 use self::view::ClusterView;
 use super::cluster::address_book::AddressBook;
-use crate::admin::status::Identity;
-use crate::doctor::Responder;
 use crate::node::threads::monitoring::Monitoring;
 use crate::node::threads::run_queue::RunQueueWatch;
-use crate::telemetry::event_sink::EventSink;
-use crate::telemetry::histogram::Histogram;
 use quorate_base::link::SharedWords;
 use quorate_base::types::Nanos;
 use quorate_control::controller::Controller;
 use quorate_host::config::Settings;
 use quorate_io::clock::SystemClock;
+use quorate_ops::admin::status::Identity;
+use quorate_ops::doctor::Responder;
+use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_ops::telemetry::histogram::Histogram;
 
 pub(crate) struct Monitor {
     pub(crate) identity: Identity,

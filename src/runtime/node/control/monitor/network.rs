@@ -3,10 +3,9 @@
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::os::fd::OwnedFd;
 
-use crate::admin::status::MemberTransport;
 use crate::erased::AnyNetwork;
+use crate::node::answer::answer;
 use crate::node::control::cluster::address_book::AddressBook;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{FollowerWords, SharedWords};
@@ -16,6 +15,8 @@ use quorate_control::election::Election;
 use quorate_control::monitor::histories::Histories;
 use quorate_host::config::{Settings, TransportKind};
 use quorate_io::net::udp::kernel_drops;
+use quorate_ops::admin::status::MemberTransport;
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
 use quorate_stream::transport::network::PathOptions;
 
@@ -239,10 +240,12 @@ impl NetworkMonitor {
             let sends = followers(words).any(|(_, row)| multicast(row));
             transport_name(receives || sends).clone_into(own);
         }
-        let member = |(node, row): (NodeId, &FollowerWords)| MemberTransport {
-            node: node.0,
-            transport: transport_name(multicast(row)).to_owned(),
-            datagram_bytes: load(&row.datagram_bytes),
+        let member = |(node, row): (NodeId, &FollowerWords)| {
+            answer!(MemberTransport {
+                node: node.0,
+                transport: transport_name(multicast(row)).to_owned(),
+                datagram_bytes: load(&row.datagram_bytes),
+            })
         };
         followers(words).map(member).collect()
     }

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::admin::status::{SlowRequest, SlowRequests};
+use crate::node::answer::answer;
 use crate::node::threads::service_watch::{Query, ServiceWatch, Slow};
 use crate::node::threads::slow_batches::BatchWriter;
-use crate::telemetry::event_sink::EventSink;
-use crate::telemetry::liveness::{STALL_NS, core_age_ns};
 use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_control::monitor::stall::CoreSample;
 use quorate_machine::typed::Schema;
+use quorate_ops::admin::status::{SlowRequest, SlowRequests};
+use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_ops::telemetry::liveness::{STALL_NS, core_age_ns};
 use quorate_replica::apply::batch::Step;
 
 pub(crate) struct SlowMonitor {
@@ -87,13 +88,13 @@ impl SlowMonitor {
     fn of_query(&self, Query { id, head }: Query, ns: u64) -> SlowRequest {
         // The encoding starts with the number of the variant, which has one byte up to 127.
         let name = self.queries.get(usize::from(head[0])).filter(|_| head[0] < 128).cloned();
-        SlowRequest {
+        answer!(SlowRequest {
             kind: "query".to_owned(),
             name: name.unwrap_or_else(|| format!("0x{}", hex::encode(head))),
             session: (!id.is_local).then_some(id.asker),
             duration_ms: ns / Nanos::MILLISECOND,
             is_running: false,
-        }
+        })
     }
 
     fn of_entries(&self, Step { first, last, ns }: Step) -> SlowRequest {
@@ -103,13 +104,13 @@ impl SlowMonitor {
             None => format!("{first} to {last}"),
         };
         let (kind, duration_ms) = ("entry".to_owned(), ns / Nanos::MILLISECOND);
-        SlowRequest { kind, name, session: None, duration_ms, is_running: false }
+        answer!(SlowRequest { kind, name, session: None, duration_ms, is_running: false })
     }
 
     fn report(&mut self, now: Nanos, request: SlowRequest, events: &mut EventSink) {
         if now >= self.report_at || request.is_running {
             self.report_at = now.plus(Nanos::SECOND);
-            let SlowRequest { kind, name, session, duration_ms, is_running } = &request;
+            let SlowRequest { kind, name, session, duration_ms, is_running, .. } = &request;
             events.slow_request(kind, name, *session, *duration_ms, *is_running);
         }
         self.status.last = Some(request);

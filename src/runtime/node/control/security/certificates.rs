@@ -8,14 +8,8 @@ use std::time::SystemTime;
 
 use rcgen::KeyPair;
 
-use crate::admin::peers;
-use crate::admin::peers::Peer;
-use crate::admin::protocol::response::Exported;
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::edge::leader::LocationHandler;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::{TlsFailure, TlsFault};
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_host::config::Settings;
@@ -26,6 +20,12 @@ use quorate_host::security::certificates::{
 use quorate_host::security::key_file::{
     NotWritable, behind_links, check_writable, read_secret, write_secret,
 };
+use quorate_ops::admin::peers;
+use quorate_ops::admin::peers::Peer;
+use quorate_ops::admin::protocol::response::Exported;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::edge::leader::LocationHandler;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// Shortest time between two events about refusals of one kind, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

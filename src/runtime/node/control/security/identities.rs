@@ -4,12 +4,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::admin::protocol::response::{
-    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
-};
-use crate::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
 use crate::node::control::core_link::CoreLink;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::identities::{Action, Change, ChangeRecord};
 use quorate_base::frame::levels::IDENTITIES_LEVEL;
@@ -21,6 +16,11 @@ use quorate_host::security::credential::{Credential, hmac_sha256, soup_user};
 use quorate_host::security::directory::{Contents, Directory};
 use quorate_io::random::random_u64;
 use quorate_machine::service::identities::{Issued, Registry};
+use quorate_ops::admin::protocol::response::{
+    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
+};
+use quorate_ops::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::identities::IdentityLink;
 use quorate_replica::clients::key_census::KeyCensus;
 use quorate_replica::clients::names::NameLink;

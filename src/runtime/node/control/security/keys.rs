@@ -11,10 +11,7 @@ use zerocopy::FromBytes;
 
 use super::certificates::{CertificateError, CertificateHandler};
 use super::encryption::{EncryptionSwitch, PeerMode};
-use crate::admin::protocol::response::KeysInUse;
-use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::status::{self, Counts};
-use crate::telemetry::event_sink::EventSink;
+use crate::node::answer::answer;
 use quorate_base::frame::levels::ENCRYPTION_LEVEL;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{GroupId, Nanos, NodeId};
@@ -26,6 +23,10 @@ use quorate_host::security::key_file::{
     read_keys, write_keys,
 };
 use quorate_io::net::cipher::{Cipher, Port, is_encrypted};
+use quorate_ops::admin::protocol::response::KeysInUse;
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::admin::status::{self, Counts};
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
 use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
 use quorate_stream::auth::rotation::Obstacle;
@@ -362,15 +363,15 @@ impl KeyHandler {
     pub(crate) fn status(&self, words: &SharedWords) -> status::Keys {
         let [data, control] = self.refused(words).map(counts);
         let rotation = self.guard.keys().and_then(Keyring::rotation);
-        status::Keys {
+        answer!(status::Keys {
             keyed: self.guard.is_keyed(),
             group: self.ids(KeyKind::Group),
             client: self.ids(KeyKind::Client),
-            refused: status::KeyRefusals { data, control },
+            refused: answer!(status::KeyRefusals { data, control }),
             certificate_until: self.certificates.expiry(),
             encryption: self.switch.mode().name().to_owned(),
             rotation: rotation.map(|rotation| rotation.phase.name().to_owned()),
-        }
+        })
     }
 }
 

@@ -10,14 +10,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::keys::lock_directory;
-use crate::admin::operators::{
-    self, LIST_BYTES_MAX, Lacking, LoginRules, OperatorList, Roster, Spread,
-};
-use crate::admin::protocol::codec::to_json;
-use crate::admin::protocol::{Refusal, Response};
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::text::escape;
@@ -25,6 +19,12 @@ use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
 use quorate_host::config::Settings;
 use quorate_host::security::key_file::{behind_links, write_secret};
+use quorate_ops::admin::operators::{
+    self, LIST_BYTES_MAX, Lacking, LoginRules, OperatorList, Roster, Spread,
+};
+use quorate_ops::admin::protocol::codec::to_json;
+use quorate_ops::admin::protocol::{Refusal, Response};
+use quorate_ops::telemetry::event_sink::EventSink;
 
 /// Begins a forwarded command that has the digest of a list.
 pub(crate) const COMPARE_PREFIX: &str = "operators\ncompare\n";

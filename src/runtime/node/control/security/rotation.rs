@@ -10,15 +10,15 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use crossbeam_channel::{Receiver, bounded};
 
 use super::keys::{KeyHandler, KeyStep};
-use crate::admin::protocol::response::{Exported, RotationProgress};
-use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
+use quorate_ops::admin::protocol::response::{Exported, RotationProgress};
+use quorate_ops::admin::protocol::{Answer, Refusal, Response};
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::key_census::{Census, KeyCensus, NAMED_MAX};
 use quorate_stream::auth::authenticator::KeyRefusal;
 use quorate_stream::auth::keys::{KeyKind, Keyring};

@@ -3,13 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::admin::protocol::{Answer, Hex, Refusal, Response};
-use crate::admin::session_names::{
-    ListedName, NameAnswer, NamePage, RESOLVE_SUSPENDED, RowIds, RowState, SessionName,
-};
-use crate::admin::status::{Control, SessionNames};
+use crate::node::answer::answer;
 use crate::node::control::core_link::CoreLink;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::frame::output::IdentityName;
@@ -18,6 +13,12 @@ use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::name_nonce;
 use quorate_host::security::directory::Directory;
 use quorate_machine::session::{NameOwner, NameRow, NameSummary};
+use quorate_ops::admin::protocol::{Answer, Hex, Refusal, Response};
+use quorate_ops::admin::session_names::{
+    ListedName, NameAnswer, NamePage, RESOLVE_SUSPENDED, RowIds, RowState, SessionName,
+};
+use quorate_ops::admin::status::{Control, SessionNames};
+use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::names::{NameChannels, NameFilter, NameQuery};
 use quorate_stream::auth::proof::Prover;
 
@@ -54,7 +55,7 @@ impl NameHandler {
     }
 
     pub(crate) fn status(&self) -> SessionNames {
-        SessionNames { suspended: self.summary.suspended, unowned: self.summary.unowned }
+        answer!(SessionNames { suspended: self.summary.suspended, unowned: self.summary.unowned })
     }
 
     /// The setting `expired_names`, once the cluster has it.
@@ -67,13 +68,13 @@ impl NameHandler {
             ExpiredNames::Forget => Control::FROM_UPGRADE,
         };
         let since = jiff::Timestamp::UNIX_EPOCH + Duration::from_nanos(rule.time.0);
-        Some(Control {
+        Some(answer!(Control {
             value: rule.value.to_string(),
             from: from.to_owned(),
             by: is_chosen.then(|| rule.by.to_string()),
             entry: is_chosen.then_some(rule.entry.0),
             since: is_chosen.then(|| format!("{since:.3}")),
-        })
+        }))
     }
 
     pub(crate) fn list(

@@ -2,13 +2,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::admin::protocol::response::Queued;
-use crate::admin::status;
+use crate::node::answer::answer;
 use crate::node::threads::disk_activity::DiskActivity;
-use crate::telemetry::event_sink::EventSink;
 use quorate_base::link::SharedWords;
 use quorate_control::disk::{DiskSample, DiskWatch};
 use quorate_journal::segment::allocator::{AllocatorEvent, AllocatorStep};
+use quorate_ops::admin::protocol::response::Queued;
+use quorate_ops::admin::status;
+use quorate_ops::telemetry::event_sink::EventSink;
 
 pub(crate) fn status(
     watch: &DiskWatch,
@@ -17,7 +18,7 @@ pub(crate) fn status(
 ) -> status::Disk {
     let DiskSample { free_bytes, blocked, .. } = DiskSample::of(words);
     let allocation = activity.allocation();
-    status::Disk {
+    answer!(status::Disk {
         state: watch.state().name().to_owned(),
         free_bytes,
         free_inodes: allocation.free_inodes,
@@ -28,7 +29,7 @@ pub(crate) fn status(
         write_mode: "pwrite".to_owned(),
         write_mode_reason: Some("this release does not use io_uring".to_owned()),
         io_uring_batches: 0,
-    }
+    })
 }
 
 /// The admin command `probe-disk`. The status reports the returned number as `probed` once a write is synced.

@@ -1,0 +1,9 @@
+//! TLS connections between edges, location clients and the group.
+
+pub(crate) mod connection;
+pub(crate) mod connector;
+mod distrust;
+pub mod listener;
+pub(crate) mod panels;
+pub(crate) mod pinned_tls;
+pub mod secret;

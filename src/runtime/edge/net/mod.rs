@@ -1,9 +1,0 @@
-//! TLS connections between edges, location clients and the group.
-
-pub(crate) mod connection;
-pub(crate) mod connector;
-mod distrust;
-pub(crate) mod listener;
-pub(crate) mod panels;
-pub(crate) mod pinned_tls;
-pub(crate) mod secret;
