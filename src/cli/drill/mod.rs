@@ -19,6 +19,7 @@ pub(crate) mod start;
 use std::path::PathBuf;
 
 use quorate_base::text::escape;
+use quorate_data::flags;
 use quorate_data::program::Program;
 
 pub(crate) use self::directory::Membership;
@@ -42,7 +43,7 @@ pub(crate) enum Args {
 #[derive(clap::Args)]
 pub(crate) struct DirFlag {
     /// Directory of the drill
-    #[arg(long, value_name = "DIR", default_value = "drill", value_parser = quorate_data::flags::directory())]
+    #[arg(long, value_name = "DIR", default_value = "drill", value_parser = flags::directory())]
     dir: PathBuf,
 }
 

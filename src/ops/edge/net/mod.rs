@@ -4,6 +4,6 @@ pub(crate) mod connection;
 pub(crate) mod connector;
 mod distrust;
 pub mod listener;
-pub(crate) mod panels;
+pub mod panels;
 pub(crate) mod pinned_tls;
 pub mod secret;
