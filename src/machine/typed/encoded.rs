@@ -62,6 +62,12 @@ pub(crate) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
     in_layout(layout, write).0
 }
 
+/// Encodes with the serializer that snapshots use, so that a stored type compiles no further one.
+#[inline(never)]
+pub(super) fn to_bytes(value: &impl Serialize) -> postcard::Result<Vec<u8>> {
+    postcard::to_extend(value, Vec::new())
+}
+
 /// Reads what `write_value` wrote: the encoded value, and its layout.
 ///
 /// # Errors
@@ -99,10 +105,14 @@ pub(crate) struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     pub(crate) fn of<Whole>(reader: &'a mut dyn Read) -> io::Result<Self> {
+        Self::named(core::any::type_name::<Whole>(), reader)
+    }
+
+    #[inline(never)]
+    fn named(name: &'static str, reader: &'a mut dyn Read) -> io::Result<Self> {
         let [length] = read_words(reader)?;
         let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };
         let (unread, layout) = (length & !HAS_LAYOUT, u32::try_from(layout).map_err(invalid)?);
-        let name = core::any::type_name::<Whole>();
         Ok(Self { reader, name, layout, unread, bytes: Vec::new(), used: 0 })
     }
 
@@ -129,18 +139,25 @@ impl<'a> Decoder<'a> {
                     self.used = self.bytes.len() - rest.len();
                     return Ok(part);
                 }
-                // A type may report missing bytes as any error.
-                Err(_) if self.unread > 0 => self.fill(bytes.len() as u64)?,
-                Err(postcard::Error::WontImplement) => {
-                    return Err(
-                        self.error("it needs a self-describing format, as #[serde(tag)] does")
-                    );
-                }
-                Err(error) => return Err(self.error(&error.to_string())),
+                Err(error) => self.read_more(&error)?,
             }
         }
     }
 
+    /// Doubles the bytes that have failed to decode, because a type may report missing bytes as any
+    /// error. Reports `error` if there are no more.
+    #[cold]
+    fn read_more(&mut self, error: &postcard::Error) -> io::Result<()> {
+        match error {
+            _ if self.unread > 0 => self.fill((self.bytes.len() - self.used) as u64),
+            postcard::Error::WontImplement => {
+                Err(self.error("it needs a self-describing format, as #[serde(tag)] does"))
+            }
+            _ => Err(self.error(&error.to_string())),
+        }
+    }
+
+    #[inline(never)]
     pub(crate) fn finish(self) -> io::Result<()> {
         if self.unread > 0 || self.used < self.bytes.len() {
             return Err(self.error("the data is longer than its type"));

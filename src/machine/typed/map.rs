@@ -80,7 +80,10 @@ impl<K: Value + Ord, V: Value> Load for BTreeMap<K, V> {
     /// A tree that is built at once has full nodes. Together with the list, it takes about as much
     /// memory as the half-full nodes that single insertions leave.
     fn load(&mut self, count: usize, decoder: &mut Decoder<'_>) -> io::Result<()> {
-        let entries: Vec<(K, V)> = (0..count).map(|_| decoder.take()).collect::<Result<_, _>>()?;
+        let mut entries = Vec::new();
+        for _ in 0..count {
+            entries.push(decoder.take::<(K, V)>()?);
+        }
         if entries.is_sorted_by(|one, next| one.0 < next.0) {
             *self = Self::from_iter(entries);
         } else {
@@ -482,8 +485,12 @@ macro_rules! map {
                     self.entries.load(count, &mut decoder)?;
                     decoder.finish()
                 });
-                let hashes = self.entries.iter().map(|entry| hash(&entry));
-                (self.hash, self.drift) = (hashes.fold(0, u64::wrapping_add), 0);
+                self.hash = 0;
+                self.drift = 0;
+                let entries = self.entries.iter();
+                for entry in entries {
+                    self.hash = self.hash.wrapping_add(hash(&entry));
+                }
                 self.commit();
                 read
             }

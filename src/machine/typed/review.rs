@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Machine;
+use super::encoded::to_bytes;
 use super::hasher::{inspect, inspect_structure};
 use super::schema::build::Build;
 use super::schema::unordered_collection;
@@ -157,7 +158,7 @@ fn read_back<T: DeserializeOwned>(value: &impl Serialize) -> Option<T> {
     };
     match postcard::to_slice(value, &mut [0; 256]) {
         Ok(bytes) => decode(bytes),
-        Err(_) => decode(&postcard::to_stdvec(value).ok()?),
+        Err(_) => decode(&to_bytes(value).ok()?),
     }
 }
 

@@ -5,7 +5,6 @@
 //! does each part later. A directory maps those bits to the parts.
 
 use core::borrow::Borrow;
-use core::cmp::Reverse;
 use core::hash::{BuildHasher, Hash};
 use core::sync::atomic::{AtomicU64, Ordering};
 
@@ -82,6 +81,19 @@ impl<K, V> Default for Table<K, V> {
 #[inline(always)]
 fn slot_of(hash: u64) -> usize {
     (hash >> DIRECTORY_SHIFT) as usize
+}
+
+/// One closure serves all callers, because `hashbrown` compiles its growth again for each closure.
+#[inline(always)]
+fn rehash<K: Hash, V>(hasher: &KeyHasher) -> impl Fn(&(K, V)) -> u64 {
+    move |(key, _)| hasher.hash_one(key)
+}
+
+/// Sorts keys and their places, with the lowest key last. A sort is much code, and all maps with one
+/// type of key share this one.
+#[inline(never)]
+fn sort_descending<K: Ord>(keys: &mut [(K, usize)]) {
+    keys.sort_unstable_by(|(one, _), (other, _)| other.cmp(one));
 }
 
 impl<K, V> Table<K, V> {
@@ -168,7 +180,7 @@ impl<K: Ord + Hash, V> Table<K, V> {
             self.make_room(hash);
         }
         let (part, len) = self.part_mut(hash);
-        match part.entry(hash, |(stored, _)| *stored == key, |(key, _)| hasher.hash_one(key)) {
+        match part.entry(hash, |(stored, _)| *stored == key, rehash(&hasher)) {
             hash_table::Entry::Occupied(entry) => Entry::Occupied(Occupied(entry.into_mut())),
             hash_table::Entry::Vacant(entry) => Entry::Vacant(Vacant { key, entry, len }),
         }
@@ -198,7 +210,7 @@ impl<K: Ord + Hash, V> Table<K, V> {
         let (hasher, least) = (self.hasher, self.reserved.div_ceil(self.parts.len()));
         let (part, _) = self.part_mut(hash);
         if part.capacity() > SHRINK_ABOVE {
-            part.shrink_to(least.max(2 * part.len()), |(key, _)| hasher.hash_one(key));
+            part.shrink_to(least.max(2 * part.len()), rehash(&hasher));
         }
     }
 
@@ -233,7 +245,7 @@ impl<K: Ord + Hash, V> Table<K, V> {
         for entry in entries.drain().collect::<Vec<_>>() {
             let hash = hasher.hash_one(&entry.0);
             let half = if slot_of(hash) & bit == 0 { &mut *entries } else { &mut high };
-            half.insert_unique(hash, entry, |(key, _)| hasher.hash_one(key));
+            half.insert_unique(hash, entry, rehash(&hasher));
         }
         *depth += 1;
         let high = Part { entries: high, depth: *depth };
@@ -249,11 +261,11 @@ impl<K: Ord + Hash, V> Table<K, V> {
     }
 
     /// Makes room for `additional` more entries, which removals and a release may free again.
+    #[inline(never)]
     pub(super) fn expect(&mut self, additional: usize) {
         let (hasher, wanted) = (self.hasher, self.len.saturating_add(additional));
-        let rehash = |(key, _): &(K, V)| hasher.hash_one(key);
         if self.parts.is_empty() && wanted <= Self::PART_ENTRIES {
-            return self.whole.reserve(additional, rehash);
+            return self.whole.reserve(additional, rehash(&hasher));
         }
         // The margin is for parts that get more than their share.
         let count = wanted.div_ceil(Self::PART_ENTRIES / 8 * 7).next_power_of_two();
@@ -266,7 +278,7 @@ impl<K: Ord + Hash, V> Table<K, V> {
         }
         for Part { entries, depth } in &mut self.parts {
             let share = ((wanted >> *depth) / 7 * 8).min(Self::PART_ENTRIES);
-            entries.reserve(share.saturating_sub(entries.len()), rehash);
+            entries.reserve(share.saturating_sub(entries.len()), rehash(&hasher));
         }
     }
 
@@ -290,19 +302,29 @@ impl<K: Ord + Hash, V> Table<K, V> {
     where
         K: Clone,
     {
-        let mut runs: Vec<_> = self.tables().flat_map(Run::all_of).collect();
+        let mut runs = Vec::new();
+        for table in self.tables() {
+            for base in (0..table.num_buckets()).step_by(RUN_BUCKETS) {
+                runs.push(Run::new(table, base));
+            }
+        }
+        let mut round = Vec::new();
         // It has copies of the keys, because references would point to thousands of different pages.
-        let mut round: Vec<(K, &(K, V))> = Vec::new();
+        let mut order = Vec::new();
         core::iter::from_fn(move || {
-            if round.is_empty() {
+            if order.is_empty() {
+                round.clear();
                 let end = runs.iter().filter_map(|run| run.key_after(ROUND_ENTRIES)).min();
                 for run in &mut runs {
-                    let entries = core::iter::from_fn(|| run.take_below(end));
-                    round.extend(entries.map(|entry| (entry.0.clone(), entry)));
+                    while let Some(entry) = run.take_below(end) {
+                        order.push((entry.0.clone(), round.len()));
+                        round.push(entry);
+                    }
                 }
-                round.sort_unstable_by(|(one, _), (other, _)| other.cmp(one));
+                sort_descending(&mut order);
             }
-            round.pop().map(|(_, (key, value))| (key, value))
+            let (key, value) = round[order.pop()?.1];
+            Some((key, value))
         })
     }
 }
@@ -316,16 +338,16 @@ struct Run<'a, K, V> {
 }
 
 impl<'a, K: Ord, V> Run<'a, K, V> {
-    fn all_of(table: &'a HashTable<(K, V)>) -> impl Iterator<Item = Self> {
-        (0..table.num_buckets()).step_by(RUN_BUCKETS).map(move |base| {
-            let mut run = Self { table, base, left: Vec::new() };
-            let mut left = Vec::with_capacity(table.len().min(RUN_BUCKETS));
-            let offsets = table.iter_buckets().filter_map(|bucket| bucket.checked_sub(base));
-            left.extend(offsets.filter_map(|offset| u16::try_from(offset).ok()));
-            left.sort_unstable_by_key(|offset| Reverse(&run.at(*offset).0));
-            run.left = left;
-            run
-        })
+    fn new(table: &'a HashTable<(K, V)>, base: usize) -> Self {
+        let mut run = Self { table, base, left: Vec::new() };
+        let mut keys = Vec::with_capacity(table.len().min(RUN_BUCKETS));
+        for bucket in table.iter_buckets() {
+            if let Some(Ok(offset)) = bucket.checked_sub(base).map(u16::try_from) {
+                keys.push((&run.at(offset).0, usize::from(offset)));
+            }
+        }
+        run.left = sorted_offsets(&mut keys);
+        run
     }
 
     fn at(&self, offset: u16) -> &'a (K, V) {
@@ -346,6 +368,12 @@ impl<'a, K: Ord, V> Run<'a, K, V> {
             entry
         })
     }
+}
+
+#[inline(never)]
+fn sorted_offsets<K: Ord>(keys: &mut [(&K, usize)]) -> Vec<u16> {
+    sort_descending(keys);
+    keys.iter().map(|(_, offset)| *offset as u16).collect()
 }
 
 impl<K, V> Shed for Table<K, V> {

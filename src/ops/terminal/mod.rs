@@ -31,6 +31,11 @@ use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter};
 pub fn with_stdout(body: impl FnOnce(&mut dyn Write) -> io::Result<u8>) -> u8 {
     let mut out = BufWriter::new(io::stdout().lock());
     let result = body(&mut out);
+    finish_output(out, result)
+}
+
+/// This part is not generic, so that all commands share one copy.
+fn finish_output(mut out: BufWriter<io::StdoutLock<'_>>, result: io::Result<u8>) -> u8 {
     // An explicit flush, because an error during drop would be lost.
     match result.and_then(|code| out.flush().map(|()| code)) {
         Ok(code) => code,

@@ -5,6 +5,7 @@
 //! the repetitions end.
 //!
 //! Each user's type gets its own copy of a generic function here, so those only call plain ones.
+//! Speed does not matter, and inlining would copy those into each field of each type again.
 
 use core::any::type_name;
 use core::marker::PhantomData;
@@ -143,6 +144,7 @@ pub(super) struct Prober {
 }
 
 impl Prober {
+    #[inline(never)]
     fn start<'a>(&'a mut self, path: &'a [Step], mode: Mode) -> Probe<'a> {
         self.mode = mode;
         self.found = None;
@@ -155,6 +157,7 @@ impl Prober {
     }
 
     /// Returns the variant to make up, unless the enum would contain itself.
+    #[inline(never)]
     fn enter_enum(&mut self, key: &'static str) -> Result<usize, Stop> {
         if self.open.contains(&key) {
             return Err(Stop::Blocked);
@@ -164,6 +167,7 @@ impl Prober {
     }
 
     /// Ends the run if the next one is to try another variant.
+    #[inline(never)]
     fn leave_enum(&mut self, key: &'static str, next_variant: Option<usize>) -> Result<(), Stop> {
         self.open.pop();
         let Some(index) = next_variant else { return Ok(()) };
@@ -196,6 +200,7 @@ impl Probe<'_> {
         self.path?.first().copied()
     }
 
+    #[inline(never)]
     fn child(&mut self, index: usize) -> Probe<'_> {
         let path = match self.path {
             Some([Step::Index(next) | Step::Field(next, _), rest @ ..]) if *next == index => {
@@ -222,6 +227,7 @@ impl Probe<'_> {
     }
 
     #[track_caller]
+    #[inline(never)]
     fn report_type(
         &mut self,
         visitor: [&'static str; 2],
@@ -247,6 +253,7 @@ impl Probe<'_> {
     }
 
     /// Deserializes one value, and advances its sample if it rejects this one.
+    #[inline(never)]
     fn feed<'de, S: DeserializeSeed<'de>>(
         self,
         position: usize,
@@ -267,6 +274,7 @@ impl Probe<'_> {
         value.ok_or(Stop::Blocked)
     }
 
+    #[inline(never)]
     fn feed_type(
         mut self,
         key: (&'static str, usize),
@@ -299,6 +307,7 @@ impl Probe<'_> {
         self.check_exempt_type(type_name::<T>(), Layout::new::<T>())
     }
 
+    #[inline(never)]
     fn check_exempt_type(&mut self, name: &'static str, layout: Layout) -> Result<(), Stop> {
         if !self.prober.exempt.contains(name) {
             return Ok(());
@@ -313,11 +322,15 @@ impl Probe<'_> {
         if let Ok(identifier) = identifier
             && type_name::<S::Value>().ends_with("__Field")
         {
-            self.path = Some(&[]);
-            let identity = format!("{:?}", core::mem::discriminant(&identifier));
-            let _ = self.report::<(), ()>("", Request::Identity(identity));
+            self.report_identity(&core::mem::discriminant(&identifier));
         }
         Stop::Done
+    }
+
+    #[inline(never)]
+    fn report_identity(&mut self, identity: &dyn core::fmt::Debug) {
+        self.path = Some(&[]);
+        let _ = self.report::<(), ()>("", Request::Identity(format!("{identity:?}")));
     }
 }
 
@@ -498,6 +511,7 @@ struct Parts<'a> {
 impl<'de> de::SeqAccess<'de> for Parts<'_> {
     type Error = Stop;
 
+    #[inline(never)]
     fn next_element_seed<S: DeserializeSeed<'de>>(
         &mut self,
         seed: S,
@@ -521,6 +535,7 @@ impl<'de> de::MapAccess<'de> for Parts<'_> {
         key.transpose()
     }
 
+    #[inline(never)]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Stop> {
         let index = if let Some(Step::Field(index, _)) = self.probe.step() { index } else { 1 };
         self.probe.child(index).feed(index, seed)

@@ -6,15 +6,16 @@ use core::panic::Location;
 
 use serde::ser::{self, Serialize};
 
-/// Returns the first omitted field, as `Type.field`.
-pub(super) fn omitted_field(value: &impl Serialize) -> Option<String> {
-    value.serialize(Search("", "", Goal::Omitted)).err()?.0
+/// Returns the first place at which serializing the value shows `goal`.
+#[inline(never)]
+pub(super) fn find(value: &impl Serialize, goal: Goal<'_>) -> Option<String> {
+    value.serialize(Search("", "", goal)).err()?.0
 }
 
 /// Returns the type of the first `HashMap` or `HashSet` that is written in its own order. One that
 /// a `serialize_with` function sorts does not count.
 pub(crate) fn unordered_collection(value: &impl Serialize) -> Option<String> {
-    value.serialize(Search("", "", Goal::Unordered)).err()?.0
+    find(value, Goal::Unordered)
 }
 
 /// The Rust type of a list, set or map, and its length.
@@ -27,18 +28,6 @@ pub(super) fn collection_sizes(value: &impl Serialize) -> Vec<Size> {
     sizes.into_inner()
 }
 
-/// Returns how many parts of the value ask whether they are written as text.
-pub(super) fn text_questions(value: &impl Serialize) -> usize {
-    let count = Cell::new(0);
-    let _ = value.serialize(Search("", "", Goal::TextQuestions(&count))); // encoding reports a failure
-    count.get()
-}
-
-/// Whether serializing the value shows `goal`.
-pub(super) fn shows(value: &impl Serialize, goal: Goal<'_>) -> bool {
-    value.serialize(Search("", "", goal)).is_err_and(|end| end.0.is_some())
-}
-
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Goal<'a> {
     /// A `serialize_with` function writes part of the value.
@@ -48,8 +37,10 @@ pub(super) enum Goal<'a> {
     /// A field or variant of the type of the first name is written under the second. The fields of
     /// a variant have an empty first name.
     Member(Name, Name),
+    /// A field is left out. Its place is `Type.field`.
     Omitted,
     Sizes(&'a RefCell<Vec<Size>>),
+    /// Counts the parts that ask whether they are written as text.
     TextQuestions(&'a Cell<usize>),
     Unordered,
 }

@@ -1,6 +1,7 @@
 //! Derives the shapes of Rust types by probing each place in them.
 
 use core::any::{TypeId, type_name};
+use core::cell::Cell;
 use std::alloc::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,9 +9,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::probe::{Found, Mode, Prober, Request, Step};
-use super::search::{Goal, omitted_field, shows, text_questions, unordered_collection};
+use super::search::{Goal, find};
 use super::{Member, Schema, Shape};
 use crate::typed::changed::Prefix;
+use crate::typed::encoded::to_bytes;
 use crate::typed::{Message, Replicated, Value};
 
 /// The end of a fault that names a `HashMap` or `HashSet`.
@@ -50,19 +52,14 @@ impl Types {
 
     /// Returns the shape of a `serde` type, and records the named types in it.
     pub fn of<T: Serialize + DeserializeOwned>(&mut self) -> Shape {
-        self.walk(type_name::<T>(), run::<T>, writes::<T>)
+        self.walk(type_name::<T>(), make::<T>)
     }
 
-    fn walk(&mut self, name: &'static str, run: Run, writes: Writes) -> Shape {
+    #[inline(never)]
+    fn walk(&mut self, name: &'static str, make: Make<'_>) -> Shape {
         let place = self.place.clone();
-        let mut walk = Walk {
-            types: self,
-            run,
-            writes,
-            path: Vec::new(),
-            has_failed: false,
-            is_in_untried: false,
-        };
+        let mut walk =
+            Walk { types: self, make, path: Vec::new(), has_failed: false, is_in_untried: false };
         walk.shape(&place, name, 0).0
     }
 
@@ -134,6 +131,7 @@ impl Types {
         self.member(name, &|types| T::state_shape(types, used))
     }
 
+    #[inline(never)]
     fn member(&mut self, name: &str, shape: &dyn Fn(&mut Self) -> Shape) -> Member {
         let inner = format!("{}.{name}", self.place);
         let outer = core::mem::replace(&mut self.place, inner);
@@ -173,32 +171,60 @@ enum Loss {
     Other,
 }
 
-/// Probes `T`. If that builds a value, checks that it survives encoding and decoding.
-fn run<T: Serialize + DeserializeOwned>(
+/// A made-up value. Only these methods and [`make`] are compiled for each type.
+trait Sample {
+    fn search(&self, goal: Goal<'_>) -> Option<String>;
+    fn encode(&self) -> Option<Vec<u8>>;
+    /// Decodes another value of this type from all of `bytes`.
+    fn decode(&self, bytes: &[u8]) -> Option<Box<dyn Sample + '_>>;
+}
+
+impl<T: Serialize + DeserializeOwned> Sample for T {
+    fn search(&self, goal: Goal<'_>) -> Option<String> {
+        find(self, goal)
+    }
+
+    fn encode(&self) -> Option<Vec<u8>> {
+        to_bytes(self).ok()
+    }
+
+    fn decode(&self, bytes: &[u8]) -> Option<Box<dyn Sample + '_>> {
+        let Ok((read, [])) = postcard::take_from_bytes::<T>(bytes) else { return None };
+        Some(Box::new(read))
+    }
+}
+
+type Make<'a> = fn(&mut Prober, &[Step], Mode) -> Option<Box<dyn Sample + 'a>>;
+
+fn make<'a, T: Serialize + DeserializeOwned + 'a>(
     prober: &mut Prober,
     path: &[Step],
     mode: Mode,
-) -> Option<Loss> {
-    let Some(value) = prober.run::<T>(path, mode).filter(|_| matches!(mode, Mode::Build(_))) else {
-        return Some(Loss::Untried);
-    };
+) -> Option<Box<dyn Sample + 'a>> {
+    Some(Box::new(prober.run::<T>(path, mode)?))
+}
+
+/// Checks that a value that contains the end of the path survives encoding and decoding.
+fn round_trip(make: Make<'_>, prober: &mut Prober, path: &[Step], sample: usize) -> Option<Loss> {
+    let Some(value) = make(prober, path, Mode::Build(sample)) else { return Some(Loss::Untried) };
     let check = || {
-        if let Some(field) = omitted_field(&value) {
+        if let Some(field) = value.search(Goal::Omitted) {
             return Some(Loss::Omitted(field));
         }
         // A type may have a text form that it writes, but never reads.
-        prober.has_own_text |= text_questions(&value) > prober.known_texts;
-        let Ok(bytes) = postcard::to_stdvec(&value) else { return Some(Loss::Untried) };
-        let Ok((read, [])) = postcard::take_from_bytes::<T>(&bytes) else {
-            return Some(Loss::Other);
-        };
+        let questions = Cell::new(0);
+        value.search(Goal::TextQuestions(&questions));
+        prober.has_own_text |= questions.get() > prober.known_texts;
+        let Some(bytes) = value.encode() else { return Some(Loss::Untried) };
+        let Some(read) = value.decode(&bytes) else { return Some(Loss::Other) };
         // A made-up collection has at most one element, so its order cannot differ.
-        match postcard::to_stdvec(&read) {
-            Err(_) => Some(Loss::Untried),
-            Ok(again) if again != bytes => Some(Loss::Other),
-            Ok(_) => unordered_collection(&value)
+        match read.encode() {
+            None => Some(Loss::Untried),
+            Some(again) if again != bytes => Some(Loss::Other),
+            Some(_) => value
+                .search(Goal::Unordered)
                 .map(Loss::Unordered)
-                .or_else(|| shows(&value, Goal::CustomWriter).then_some(Loss::CustomWriter)),
+                .or_else(|| value.search(Goal::CustomWriter).map(|_| Loss::CustomWriter)),
         }
     };
     // A made-up value may break an invariant that the type's `Serialize` asserts.
@@ -206,25 +232,17 @@ fn run<T: Serialize + DeserializeOwned>(
 }
 
 /// Whether writing a value that contains the end of the path shows `goal`.
-fn writes<T: Serialize + DeserializeOwned>(
-    prober: &mut Prober,
-    path: &[Step],
-    goal: Goal<'_>,
-) -> bool {
-    prober.run::<T>(path, Mode::Build(1)).is_some_and(|value| {
-        let search = std::panic::AssertUnwindSafe(|| shows(&value, goal));
+fn writes(make: Make<'_>, prober: &mut Prober, path: &[Step], goal: Goal<'_>) -> bool {
+    make(prober, path, Mode::Build(1)).is_some_and(|value| {
+        let search = std::panic::AssertUnwindSafe(|| value.search(goal).is_some());
         std::panic::catch_unwind(search).unwrap_or(false)
     })
 }
 
-type Run = fn(&mut Prober, &[Step], Mode) -> Option<Loss>;
-type Writes = fn(&mut Prober, &[Step], Goal<'_>) -> bool;
-
 /// A walk through one type.
 struct Walk<'a> {
     types: &'a mut Types,
-    run: Run,
-    writes: Writes,
+    make: Make<'a>,
     path: Vec<Step>,
     /// A [`Loss::Other`] was reported. Other values would fail for the same reason.
     has_failed: bool,
@@ -234,7 +252,7 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     fn probe(&mut self, mode: Mode) -> Option<Found> {
-        (self.run)(&mut self.types.prober, &self.path, mode);
+        (self.make)(&mut self.types.prober, &self.path, mode);
         self.types.prober.found.take()
     }
 
@@ -332,7 +350,8 @@ impl Walk<'_> {
         let goal = Goal::Derived(found.name, found.caller);
         // The fields of a variant have no name, and are written by their enum.
         !is_remote
-            && (found.name.is_empty() || (self.writes)(&mut self.types.prober, &self.path, goal))
+            && (found.name.is_empty()
+                || writes(self.make, &mut self.types.prober, &self.path, goal))
     }
 
     /// Whether nodes must agree on the bytes of the part that is being traced.
@@ -441,7 +460,7 @@ impl Walk<'_> {
             // Serde sorts a member's names, so only serializing shows which one is not an alias.
             let path = [&self.path[..], &[Step::Index(index)]].concat();
             let is_written = |at: &usize| {
-                (self.writes)(&mut self.types.prober, &path, Goal::Member(owner, names[*at]))
+                writes(self.make, &mut self.types.prober, &path, Goal::Member(owner, names[*at]))
             };
             let written = (1..names.len()).find(is_written).unwrap_or(0);
             let name = names.remove(written);
@@ -455,7 +474,7 @@ impl Walk<'_> {
     fn check_round_trip(&mut self, place: &str, rust: &str) -> bool {
         let (order_matters, mut is_tried) = (self.order_matters(), false);
         for sample in 0..2 {
-            let loss = (self.run)(&mut self.types.prober, &self.path, Mode::Build(sample));
+            let loss = round_trip(self.make, &mut self.types.prober, &self.path, sample);
             is_tried |= !matches!(loss, Some(Loss::Untried));
             self.types.doubts += usize::from(loss.is_some());
             match loss {
