@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::cluster::node::MessageThread;
-use super::cluster::service_events::NewHandler;
 use quorate_base::link::outlet::EventKey;
 use quorate_base::link::{EventReceiver, ServiceEvent};
 use quorate_base::types::NodeId;
+use quorate_data::service_events::NewHandler;
 use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;

@@ -19,6 +19,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use quorate_data::program::Program;
+use quorate_data::service_events::NewHandler;
 use quorate_data::{
     backup, demo, program, query, replay, restore, schema, send, set_aside, subscribe, tail,
 };
@@ -33,7 +34,6 @@ pub use quorate_data::{follow, launcher};
 use quorate_sim::command as simulate;
 pub use quorate_tools::failure;
 
-use self::cluster::service_events::NewHandler;
 use self::cluster::{
     calls, config, doctor, events, health, init, members, node, readdress, recover, rejoin,
     restart, set, site, skip, snapshot, status, stop, transfer, upgrade,

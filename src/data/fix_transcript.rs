@@ -52,7 +52,7 @@ impl Transcript {
     pub fn inbound(
         &mut self,
         found: &Found<'_>,
-        describe: impl Fn(&[u8]) -> Option<String>,
+        describe: &dyn Fn(&[u8]) -> Option<String>,
     ) -> Option<Line> {
         let (entry, time_ns) = (found.header.sequence().0, found.header.timestamp().0);
         let (direction, text) = match found.header.kind()? {

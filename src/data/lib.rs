@@ -43,6 +43,7 @@ mod restore_point;
 pub mod restore_purpose;
 pub mod schema;
 pub mod send;
+pub mod service_events;
 mod session_file;
 pub mod set_aside;
 pub mod signals;

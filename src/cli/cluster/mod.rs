@@ -21,7 +21,6 @@ pub(crate) mod recover;
 mod recover_running;
 pub(crate) mod rejoin;
 pub(crate) mod restart;
-pub(super) mod service_events;
 pub(crate) mod set;
 mod shell;
 pub(crate) mod site;

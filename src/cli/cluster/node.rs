@@ -7,6 +7,7 @@ use quorate_data::build_check::{self, Unproven};
 use quorate_data::flags::ConfigFlags;
 use quorate_data::lock::is_locked;
 use quorate_data::program::Program;
+use quorate_data::service_events;
 use quorate_data::signals::stop_on_signals;
 use serde_json::json;
 use signal_hook::consts::SIGHUP;
@@ -25,7 +26,7 @@ use quorate_runtime::terminal::complain;
 use quorate_runtime::{Ended, Node, NodeOptions, erased};
 
 use super::systemd::Notifier;
-use super::{delta_control, last_failure, service_events};
+use super::{delta_control, last_failure};
 use crate::builds::description::Description;
 use crate::builds::next_program::NextProgram;
 use crate::builds::store::Builds;

@@ -76,7 +76,7 @@ pub(super) fn run(common: &super::Args, args: &Args, service: Option<Codec>) -> 
             merge.print_through(entry.saturating_sub(1), out, common.json)?;
             merge.read_through(entry)?;
             let describe = |bytes: &[u8]| service.custom_text(MessageKind::Command, bytes);
-            let inbound = merge.transcript.inbound(&found, describe);
+            let inbound = merge.transcript.inbound(&found, &describe);
             if let Some(line) = inbound.filter(|line| line.time_ns >= since) {
                 print(out, &line, common.json)?;
             }

@@ -14,6 +14,7 @@ use quorate_io::process::unread::{check_reader, unread_bytes};
 use quorate_machine::service::{MessageKind, Service};
 use quorate_runtime::ClientConfig;
 use quorate_runtime::calls::handle_in_order;
+use quorate_runtime::erased::AnyService;
 use quorate_runtime::terminal::complain;
 
 const IDLE: Duration = Duration::from_secs(60);
@@ -32,17 +33,17 @@ const READ_DELAY: Duration = Duration::from_millis(200);
 /// A drill keeps this many of the newest calls open for `calls answer`. More would slow its clients.
 const DRILL_CALLS_MAX: u64 = 8192;
 
-pub(crate) struct NewHandler {
+pub struct NewHandler {
     /// Starts the program's threads that consume the events, given the configuration for a client.
-    pub(crate) start: Box<dyn FnOnce(ClientConfig, EventReceiver) -> io::Result<()>>,
+    pub start: Box<dyn FnOnce(ClientConfig, EventReceiver) -> io::Result<()>>,
     /// The service expects an outcome for each event.
-    pub(crate) makes_calls: bool,
+    pub makes_calls: bool,
 }
 
 /// Starts the consumer of the events. In a drill, it only appends them to `drill_file`. `service`
 /// supplies the text form, and `has_keys` starts each line with the key in place of the number.
-pub(super) fn start(
-    (service, has_keys): (impl Service + 'static, bool),
+pub fn start(
+    (service, has_keys): (AnyService, bool),
     handler: Option<(NewHandler, ClientConfig)>,
     drill_file: Option<File>,
 ) -> io::Result<EventSender> {
