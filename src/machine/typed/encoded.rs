@@ -26,13 +26,67 @@ pub(crate) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
     writer: &mut dyn Write,
     head: &impl Serialize,
     in_any_order: impl Fn() -> I,
-    in_order: impl Iterator<Item = T>,
+    mut in_order: impl Iterator<Item = T>,
 ) -> io::Result<()> {
     use postcard::experimental::serialized_size;
     let measure = || {
-        let add = |sum: usize, item: T| Ok::<_, postcard::Error>(sum + serialized_size(&item)?);
-        in_any_order().try_fold(serialized_size(head)?, add)
+        let mut length = serialized_size(head)?;
+        // A fold would compile the item's encoding once for each part of a chained iterator.
+        for item in in_any_order() {
+            length += serialized_size(&item)?;
+        }
+        Ok(length)
     };
+    write_pieces(writer, &measure, &|| to_bytes(head), &mut |piece| {
+        for item in &mut in_order {
+            postcard::serialize_with_flavor(&item, Append(piece))?;
+            if piece.len() >= PIECE_BYTES {
+                break;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Encodes with the serializer that snapshots use, so that a stored type compiles no further one.
+#[inline(never)]
+pub(super) fn to_bytes(value: &impl Serialize) -> postcard::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    postcard::serialize_with_flavor(value, Append(&mut bytes))?;
+    Ok(bytes)
+}
+
+/// Borrows its buffer. Postcard's own outputs take and return it, which costs more than a small item.
+struct Append<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Append<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
+/// The part of [`write_sequence`] that all types share. `fill` appends items until the piece is full.
+#[inline(never)]
+fn write_pieces(
+    writer: &mut dyn Write,
+    measure: &dyn Fn() -> postcard::Result<usize>,
+    head: &dyn Fn() -> postcard::Result<Vec<u8>>,
+    fill: &mut dyn FnMut(&mut Vec<u8>) -> postcard::Result<()>,
+) -> io::Result<()> {
     let mut layout = 0;
     let length = loop {
         match in_layout(layout, measure) {
@@ -45,14 +99,16 @@ pub(crate) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
         _ => write_words(writer, &[length as u64 | HAS_LAYOUT, layout.into()])?,
     }
     let write = || {
-        let (mut piece, mut written) = (postcard::to_stdvec(head).map_err(invalid)?, 0);
-        for item in in_order {
-            piece = postcard::to_extend(&item, piece).map_err(invalid)?;
-            if piece.len() >= PIECE_BYTES {
-                writer.write_all(&piece)?;
-                written += piece.len();
-                piece.clear();
+        let mut piece = head().map_err(invalid)?;
+        let mut written = 0;
+        loop {
+            fill(&mut piece).map_err(invalid)?;
+            if piece.len() < PIECE_BYTES {
+                break;
             }
+            writer.write_all(&piece)?;
+            written += piece.len();
+            piece.clear();
         }
         if written + piece.len() != length {
             return Err(invalid("a stored value does not always have the same encoding"));
@@ -60,12 +116,6 @@ pub(crate) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
         writer.write_all(&piece)
     };
     in_layout(layout, write).0
-}
-
-/// Encodes with the serializer that snapshots use, so that a stored type compiles no further one.
-#[inline(never)]
-pub(super) fn to_bytes(value: &impl Serialize) -> postcard::Result<Vec<u8>> {
-    postcard::to_extend(value, Vec::new())
 }
 
 /// Reads what `write_value` wrote: the encoded value, and its layout.
