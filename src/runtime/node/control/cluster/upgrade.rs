@@ -32,8 +32,10 @@ const ENABLES_AT_LEVEL_7: &str = "faster digests, large datagrams for clients, a
     always-slave nodes, reports of discarded entries to the leader, held calls after a recovery, \
     a service's own keys for calls, timers that keep their order, a queue for dialled FIX \
     sessions, and names that keep their numbers";
-const ENABLES_AT_LEVEL_8: &str = "session names that outlast their credential, and a choice between \
-    two histories that does not depend on the order of their starts";
+const ENABLES_AT_LEVEL_8: &str = "session names that outlast their credential, a choice between \
+    two histories that does not depend on the order of their starts, a single tie-breaker, \
+    deadlines of commands, notices of overload, a larger event queue, superseded snapshots for \
+    `trace`, evidence for the FIX kill switch, and recorded reloads and reports of edges";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =
