@@ -1,4 +1,4 @@
-//! Any bytes as what an entry says of a location: what is taken is written as it was read, and and whoever is told of
+//! Any bytes as what an entry says of a location: what is taken is written as it was read, and whoever is told of
 //! a table, or restores its image, has the same one.
 
 #![no_main]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::crc::crc32c;
+use quorate::journal::output::by_entry::StoredMessages;
 use quorate::journal::output::inspect::inspect;
 use quorate::journal::output::{
     Cursor, OutputRetention, OutputSettings, OutputStore, QueueWakers, output_segment_name,
@@ -13,7 +14,7 @@ use quorate::journal::output::{
 use quorate::journal::storage::memory_disk::MemoryDisk;
 use quorate::limits::SEGMENT_BYTES_MIN;
 use quorate::link::NoWake;
-use quorate::types::{GroupId, Position};
+use quorate::types::{GroupId, Position, Sequence};
 
 const BLOCK_HEADER_BYTES: usize = 72;
 const STREAM_ENTRY_BYTES: usize = 40;
@@ -44,6 +45,17 @@ fn correct(mut bytes: &mut [u8]) -> Option<()> {
     }
 }
 
+fn read_by_entry(disk: &MemoryDisk) -> Option<()> {
+    let mut stored = StoredMessages::open(disk.clone(), GroupId(1));
+    let mut from = Sequence(0);
+    loop {
+        let stamp = stored.next_from(from)?.stamp;
+        assert!(stamp.sequence >= from);
+        assert!(stored.of(stamp).is_some_and(|messages| !messages.is_empty()));
+        from = Sequence(stamp.sequence.0.checked_add(1)?);
+    }
+}
+
 fuzz_target!(|input: &[u8]| {
     let disk = MemoryDisk::new();
     // Each part is one segment.
@@ -52,6 +64,7 @@ fuzz_target!(|input: &[u8]| {
         correct(&mut bytes);
         disk.put(&output_segment_name(number as u64), &bytes);
     }
+    read_by_entry(&disk);
     let found = inspect(&disk, |_, _, _| true).expect("the disk works");
     let mut settings = OutputSettings::new(GroupId(1), OutputRetention::default());
     (settings.queue_bytes, settings.entry_bytes) = (4096, 1024);

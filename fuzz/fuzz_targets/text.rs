@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
+use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::{read_members, write_members};
 use quorate::service::built_in::book::command::Command;
 use quorate::service::built_in::book::file::{OrderFile, Row};
@@ -43,6 +44,7 @@ fuzz_target!(|data: &[u8]| {
     }
     if let Ok(text) = read_to_string_lossy(data, 4096) {
         check_members(&text);
+        text.lines().for_each(check_admin_request);
     }
 });
 
@@ -66,6 +68,13 @@ fn check_members(text: &str) {
         Ok(written) => assert_eq!(read(&written).as_ref(), Ok(&written)),
         Err(error) => check_message(&error.to_string(), "list"),
     }
+}
+
+/// A follower forwards a request as text, which the leader must understand in the same way.
+fn check_admin_request(line: &str) {
+    let Ok(request) = line.parse::<Request>() else { return };
+    let written = request.to_string();
+    assert_eq!(written.parse::<Request>().expect("its own text").to_string(), written);
 }
 
 fn check_message(message: &str, start: &str) {

@@ -76,7 +76,8 @@ fn retired_words_are_found_in_unreleased_items_only() {
 
 #[test]
 fn old_paths_are_not_imported() {
-    let sources = sources(&["src", "tools", "tests", "benches", "fuzz/fuzz_targets"]);
+    let sources =
+        sources(&["src", "tools", "tests", "benches", "fuzz/fuzz_targets", "fuzz/support"]);
     let old: BTreeSet<_> = sources.iter().flat_map(old_paths).collect();
     assert!(old.contains("journal::keeper") && old.contains("link::Rung"), "{old:?}");
     let own = sources.iter().filter(|source| !source.path.starts_with("tests/compat/"));
