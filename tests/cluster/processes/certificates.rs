@@ -73,7 +73,7 @@ fn a_node_without_a_good_certificate_gets_nothing_until_it_has_one() {
     assert_refused(&group, "certificate", "rejected this node's certificate: CertificateExpired");
     assert!(group.told(2).contains("the certificate of this node expired at"), "{}", group.told(2));
     let refuses = |node| group.told(node).contains("presented an unacceptable certificate");
-    group.wait("whoever refused it says so", || refuses(0) || refuses(1));
+    group.wait("a node reports the refusal", || refuses(0) || refuses(1));
 
     group.kill(2);
     write_certificates(&path, &of(&foreign, SystemTime::now())).unwrap();

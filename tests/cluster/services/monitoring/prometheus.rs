@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::{equals, eventually, get, leader, project_file, start, wait_for, wait_for_metric};
 use crate::group::{Group, STEADY, err, out, quorate};
+use crate::location::Location;
 use crate::programs::installed;
 
 /// Killed when dropped.
@@ -99,11 +100,12 @@ fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
     for name in metric_names(&dashboard).union(&metric_names(&rules)) {
         // Only a FIX gateway has the first, a host may deny reading the second, no request was slow,
-        // and nobody subscribes.
+        // nobody subscribes, and there is no edge.
         if !name.starts_with("quorate_fix_")
             && !name.ends_with("_error_seconds")
             && !name.ends_with("_slow_request_seconds")
             && !name.starts_with("quorate_subscriber_")
+            && !name.starts_with("quorate_edge_")
         {
             prometheus.wait_for(name);
         }
@@ -162,6 +164,26 @@ fn metrics_count_sessions_backups_subscribers_and_locations() {
     let _subscriber =
         Process(subscribe.arg(&group.nodes[0].file).stdout(Stdio::null()).spawn().unwrap());
     wait_for_metric(&address, "quorate_subscribers", equals(1));
+}
+
+#[test]
+fn leader_exports_what_the_alerts_on_edges_need() {
+    let mut site = Location::of(Group::found(1, "echo", &[]));
+    let address = site.group.free_address();
+    let listen = format!("edge.listen={}", site.listeners[0]);
+    site.group.start_node_with(0, &[&format!("http.listen={address}"), &listen]);
+    site.wait_for_leader();
+    site.create_london();
+    site.start_edge(quorate());
+    let series = |name: &str| format!("{name}{{location=\"london\"}}");
+    let connected = series("quorate_edge_connected");
+    wait_for_metric(&address, &connected, equals(1));
+    let rules = read("tools/deploy/alerts.yml");
+    for name in metric_names(&rules).iter().filter(|name| name.starts_with("quorate_edge_")) {
+        wait_for_metric(&address, &series(name), |value| value >= 0.0);
+    }
+    site.kill_edge();
+    wait_for_metric(&address, &connected, equals(0));
 }
 
 #[test]
