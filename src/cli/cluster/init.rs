@@ -67,7 +67,7 @@ pub(crate) struct Args {
     /// Encrypt all datagrams with AES-256-GCM
     #[arg(long, conflicts_with = "no_keys")]
     encrypt: bool,
-    /// Take the service and its settings from this backup, for `restore --as-new-cluster`
+    /// Take the service and its settings from this backup, for `recover --as-new-cluster`
     #[arg(long, value_name = "DIR", conflicts_with = "service")]
     from_backup: Option<PathBuf>,
     #[command(flatten)]

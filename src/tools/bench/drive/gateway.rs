@@ -1,6 +1,6 @@
 //! A trader's TCP connection to a gateway. An order is answered by the first report that has its id.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +20,7 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const NAP: Duration = Duration::from_millis(1);
 
 /// How a report names its order.
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     Id(Vec<u8>),
     /// The number of a FIX message.
@@ -56,6 +56,11 @@ pub(super) struct Gateway {
     wrote_at: Nanos,
     /// The orders from the oldest unanswered one on.
     orders: VecDeque<([Key; 2], Option<Reply>)>,
+    /// How many orders have been queued on this connection.
+    queued: usize,
+    /// Each key of an unanswered order, with the count of the orders before it. A fill usually answers
+    /// none, and a search of `orders` for each would slow a run that has already fallen behind.
+    unanswered: BTreeSet<(Key, usize)>,
     in_flight_max: usize,
     is_logged_on: bool,
     error: Option<io::Error>,
@@ -79,6 +84,8 @@ impl Gateway {
             output: Vec::new(),
             wrote_at: SystemClock.now(),
             orders: VecDeque::new(),
+            queued: 0,
+            unanswered: BTreeSet::new(),
             in_flight_max,
             is_logged_on: false,
             error: None,
@@ -150,11 +157,16 @@ impl Gateway {
         now: Nanos,
         replies: &mut Replies,
     ) {
-        let order = self
-            .orders
-            .iter_mut()
-            .find(|(keys, reply)| reply.is_none() && keys.iter().any(|key| named.contains(key)));
-        let Some((_, reply)) = order else { return };
+        let oldest_with = |key: &Key| {
+            let (found, number) = self.unanswered.range((key.clone(), 0)..).next()?;
+            (found == key).then_some(*number)
+        };
+        let Some(number) = named.iter().filter_map(oldest_with).min() else { return };
+        let first = self.queued - self.orders.len();
+        let (keys, reply) = &mut self.orders[number - first];
+        for key in keys.clone() {
+            self.unanswered.remove(&(key, number));
+        }
         let outcome =
             if rejection.is_some() { Outcome::Rejected { code: 0 } } else { Outcome::Applied };
         *reply = Some(Reply { at: Some(now), ..outcome.into() });
@@ -193,7 +205,10 @@ impl Link for Gateway {
     fn send(&mut self, order: &[u8], _: bool, _: Nanos) -> Result<bool, Failure> {
         let has_room = self.orders.len() < self.in_flight_max && self.output.len() < BUFFER_BYTES;
         if has_room {
-            self.orders.push_back((self.protocol.order(order, &mut self.output), None));
+            let keys = self.protocol.order(order, &mut self.output);
+            self.unanswered.extend(keys.clone().map(|key| (key, self.queued)));
+            self.orders.push_back((keys, None));
+            self.queued += 1;
         }
         Ok(has_room)
     }
@@ -210,6 +225,7 @@ impl Link for Gateway {
     }
 
     fn abandon(&mut self, replies: &mut Replies) {
+        self.unanswered.clear();
         let unanswered = Reply::from(Outcome::Unknown);
         replies.all.extend(self.orders.drain(..).map(|(_, reply)| reply.unwrap_or(unanswered)));
     }
