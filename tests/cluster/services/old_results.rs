@@ -133,3 +133,13 @@ fn retained_command_has_the_result_of_the_whole_log_or_its_stored_messages() {
     assert!(files(&group, "history", "qsnap").is_empty());
     shows(&["no result", "snapshot.history_bytes"], || trace(&group, OLD));
 }
+
+#[test]
+fn setting_snapshot_history_bytes() {
+    let mut group = record();
+    let all = files(&group, "history", "qsnap");
+    assert!(all.len() > 1, "{all:?}");
+    let room_for_one = format!("snapshot.history_bytes={}", fs::metadata(&all[0]).unwrap().len());
+    group.start_node_as(0, PAYMENTS.command(), &[&room_for_one]);
+    group.wait("only the oldest remains", || files(&group, "history", "qsnap") == all[..1]);
+}
