@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
-use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 use super::provider;
@@ -86,7 +86,8 @@ impl Chain {
         leaf.map(|leaf| leaf.valid_dns_names().map(str::to_owned).collect()).unwrap_or_default()
     }
 
-    pub(super) fn covers(&self, name: &ServerName<'_>) -> bool {
+    #[cfg(feature = "http")]
+    pub(super) fn covers(&self, name: &rustls::pki_types::ServerName<'_>) -> bool {
         EndEntityCert::try_from(&self.leaf)
             .is_ok_and(|leaf| leaf.verify_is_valid_for_subject_name(name).is_ok())
     }
