@@ -60,7 +60,9 @@ fn the_disk_holds_no_more_than_the_limit_and_a_restart_is_what_it_was() {
         // Back to the older of two snapshots, one for each of these rounds; and what is made ahead.
         for node in 0..3 {
             assert!(group.run(node, "snapshot", &[]).status.success());
-            group.wait("retention has deleted the old segments", || bases(group.data(node)).len() <= 12);
+            group.wait("retention has deleted the old segments", || {
+                bases(group.data(node)).len() <= 12
+            });
         }
     }
     let statuses = group.settle();
