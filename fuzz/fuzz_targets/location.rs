@@ -1,5 +1,5 @@
-//! Any bytes as what an entry says of a location: what is taken is written as it was read, and whoever is told of
-//! a table, or restores its image, has the same one.
+//! Decodes arbitrary bytes as location records. An accepted record must encode to the same bytes, and a table
+//! must be the same after it is sent to a reader or restored from its image.
 
 #![no_main]
 

@@ -185,7 +185,7 @@ fn setting_retention_archive_dir() {
         grow(&mut group, &mut caller, 5);
         assert!(group.run(0, "snapshot", &[]).status.success());
     }
-    group.wait("it is told that nothing is archived", || group.events_with(0, "Q-1151") > 0);
+    group.wait("the node reports the failed archive", || group.events_with(0, "Q-1151") > 0);
     assert_eq!((first(&group, 0), group.events_with(0, "Q-1150")), (0, 0));
     let oldest = fs::read(group.data(0).join("0000000000000000.qlog")).unwrap();
     fs::remove_file(&archive).unwrap();
