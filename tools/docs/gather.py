@@ -31,7 +31,7 @@ LINK = r"\]\((?P<path>[^)#:\s]+)(?=[)#])"
 PLACEHOLDER = r"<(?P<word>\w+)>"
 MARKUP = re.compile(f"{CODE}|{LINK}|{PLACEHOLDER}", re.MULTILINE | re.DOTALL)
 EVENTS_PAGE = DOCS / "reference/events.md"
-EVENTS_HEADER = "| Code | Name | Severity | Meaning | Action |\n|---|---|---|---|---|\n"
+EVENTS_HEADER = "| Code | Severity | Meaning | Action |\n|---|---|---|---|\n"
 
 
 def place_in_site(file: Path) -> Path:
@@ -58,8 +58,8 @@ def with_event_headings(page: str) -> str:
         sys.exit(f"{EVENTS_PAGE.relative_to(ROOT)}: the table of events does not start with {EVENTS_HEADER!r}")
     sections = [introduction]
     for row in rows.splitlines():
-        code, name, severity, meaning, action = row.strip("| ").split(" | ")
-        sections.append(f"### {code}\n\n{meaning}\n\n* Name: {name}\n* Severity: {severity}\n* Action: {action}\n")
+        code, severity, meaning, action = row.strip("| ").split(" | ")
+        sections.append(f"### {code}\n\n{meaning}\n\n* Severity: {severity}\n* Action: {action}\n")
     return "\n".join(sections)
 
 

@@ -122,7 +122,7 @@ catalogue! {
         "A peer is not a member at its address, is in another generation, lacks the feature level in use, or has a different `[group]` or `[[members]]` setting. Its messages are ignored."
         "Compare the named key on both nodes, upgrade the peer, or stop the unknown node.",
     1009 QUORUM_LOST Error
-        "The leader lost its quorum and stepped down. Commands are refused with `NO_QUORUM`."
+        "The leader lost its quorum and stepped down."
         "Bring the missing voters back. No committed entry was lost.",
     1010 ROLE_CHANGED Info "This node became leader or follower." "",
     1012 PRIORITY_CHANGED Info "A member's priority changed." "",
@@ -132,7 +132,7 @@ catalogue! {
     1015 SETTING_CHANGED Info "A cluster setting was changed with `quorate set`." "",
     1101 QUORUM_REACHED Info "The leader has a quorum." "",
     1102 CATCH_UP_NEEDED Info
-        "This node needs entries that the leader no longer holds in memory. It catches up over TCP."
+        "This node needs entries that the leader no longer holds in memory."
         "If it recurs on a running node, the node is too slow or often disconnected.",
     1103 LOG_DIVERGED Error
         "This node's log contradicts the leader's at a committed position. The node does not follow."
@@ -150,7 +150,7 @@ catalogue! {
         "A write or sync failed. The node stops acknowledging and exits with code 3."
         "Repair the disk and restart the node. A failed sync is never retried; recovery rewrites the unsynced data.",
     1108 SEGMENT_ALLOCATION_FAILED Error
-        "The next log segment cannot be allocated. Commands are rejected once the log reaches it."
+        "The next log segment cannot be allocated."
         "Free space or inodes in `node.data_dir` or `node.hot_dir`, as the text says.",
     1109 SEGMENT_ALLOCATION_RESUMED Info "Log segments can be allocated again." "",
     1110 FOREIGN_DATAGRAMS Warning
@@ -191,10 +191,10 @@ catalogue! {
         "Check the named node and retry.",
     1130 SNAPSHOT_TAKEN Info "A snapshot was taken." "",
     1131 SNAPSHOT_UNUSABLE Warning
-        "A snapshot is unusable. It is moved to `quarantine/`, and an older snapshot or the log is used."
+        "A snapshot is unusable."
         "Check the disk, and replace it if this recurs.",
     1132 SNAPSHOT_FAILED Warning
-        "A snapshot could not be taken. The node retries after about 10 seconds, and is not ready after three failures in a row."
+        "A snapshot could not be taken. The node retries after about 10 seconds."
         "Do what the event says. The cause may be the disk, an unreadable log, or the service's own code.",
     1140 ADMIN_COMMAND Info
         "Audit record of an admin command: the user, the command and the outcome. If a change of members is accepted but then refused, a second record gives the reason."
@@ -238,13 +238,13 @@ catalogue! {
         "The fetched snapshot could not be installed. The node restarts and retries."
         "Check the disk.",
     1156 MEMBER_LOG_RELEASED Warning
-        "The disk is short of space, so retention deletes log that it kept for an absent or lagging member. That member may have to catch up from a snapshot."
+        "The disk is short of space, so retention deletes log that it kept for an absent or lagging member."
         "Start that member or remove it. Enlarge the disk if it should catch up from the log next time.",
     1160 DISK_LOW Warning
-        "Free space in `node.data_dir` is below `disk.low_bytes`. A leader transfers leadership to a node with more."
+        "Free space in `node.data_dir` is below `disk.low_bytes`."
         "Free space, or enlarge the disk.",
     1161 DISK_FULL Error
-        "Another segment would leave less than `disk.full_bytes` free. Commands are refused with `NO_SPACE` once the allocated segments are full."
+        "Another segment would leave less than `disk.full_bytes` free."
         "Free space. No restart is needed.",
     1162 DISK_SPACE_RECOVERED Info "The disk has enough free space again." "",
     1163 DISK_STALLED Warning
@@ -255,10 +255,10 @@ catalogue! {
         "The leader stepped down because its disk is stalled."
         "As for Q-1163.",
     1170 CORRUPTION_FOUND Error
-        "A stored file is corrupt. Reported once per file, with the position and the failed check."
+        "A stored file is corrupt. Reported once per file."
         "Check that Q-1171 follows, and replace the disk if this recurs.",
     1171 SEGMENT_REPAIRED Info
-        "A corrupt segment was repaired. The corrupt file is saved in `quarantine/`."
+        "A corrupt segment was repaired."
         "",
     1172 REPAIR_FAILED Error
         "A corrupt segment could not be repaired. The node retries, backing off to every 5 seconds."
@@ -267,7 +267,7 @@ catalogue! {
         "The corruption is in the newest data. The repair starts once a sync marker covers it."
         "",
     1174 REPAIR_DATA_MISMATCH Warning
-        "The data that a node sent for a repair does not match this log. The next node is asked."
+        "The data that a node sent for a repair does not match this log."
         "Check the disk of the named node.",
     1175 CORRUPTION_VANISHED Warning
         "A corrupt file reads correctly again without a repair."
@@ -279,7 +279,7 @@ catalogue! {
         "An operator forced a new generation in which this node is the only voter."
         "Start or add the other nodes, then run `quorate member promote`. After a take-over, the members of this site are promoted automatically.",
     1181 GENERATION_JOINED Warning
-        "A forced generation supersedes this node's. The node stops serving its old history, and joins as an observer. A voter restarts to do so."
+        "A forced generation supersedes this node's. The node joins it as an observer. A voter restarts to do so."
         "Run `quorate member promote` once it has caught up. This is not needed after a take-over or `recover --from`.",
     1182 GENERATION_CONFLICT Error
         "The new generation lacks entries that this node may have reported as committed. The node does not follow."
@@ -302,7 +302,7 @@ catalogue! {
     1190 NODE_STOPPED Info
         "The node stopped. An error if it halted or could not sync all acknowledged entries."
         "After a halt, read the preceding events.",
-    1191 NODE_STARTED Info "The node started. The text says what recovery found." "",
+    1191 NODE_STARTED Info "The node started." "",
     1192 HOST_REFUSED Warning
         "The host refused something optional: CPU pinning, a priority, locked memory, a socket buffer, space in `/dev/shm`, or writing or deleting an auxiliary file."
         "Grant it, or remove the setting.",
@@ -352,7 +352,7 @@ catalogue! {
         "At start: this node is the only voter, and lacks entries that it had synced. It changes nothing and exits with code 3."
         "Put the files back, restore a backup, or run `quorate recover`.",
     1232 LOSS_ACCEPTED Warning
-        "An operator has accepted the loss of synced entries. The event names the last entry that was kept."
+        "An operator has accepted the loss of synced entries."
         "Reconcile the later commands with the clients.",
     1233 RESTORE_UNDONE Error
         "This node was restored to a point, but the cluster still has the later entries. The node refuses to join. Repeated every minute."
@@ -385,20 +385,20 @@ catalogue! {
         "The log has raised a limit beyond this node's room. The node stops or does not start, and its data is unchanged."
         "Set the key of `[capacity]` that the text names, and start the node.",
     1270 SERVICE_PANICKED Error
-        "A thread that runs the service panicked. The event names the entry, if one was being applied. The node halts or does not start, unless the service catches the panic."
+        "A thread that runs the service panicked. The node halts or does not start, unless the service catches the panic."
         "Start a fixed build, or skip the entry with `quorate skip`.",
     1271 APPLY_PAUSED Warning
         "At start: the node applies nothing from the named entry on, until the cluster skips the entry or resumes."
         "Run `quorate skip` once all members are paused.",
     1272 ENTRY_SKIPPED Warning
-        "The cluster has committed a record that skips the named entry. The service never sees it."
+        "The cluster has committed a record that skips the named entry."
         "Fix the service before a client sends the same command again.",
     1273 APPLY_RESUMED Info "The pause has ended, and the named entry is applied." "",
     1280 RESTART_FAILED Error
         "The node could not continue alone and will try again, or an embedded node could not restart and has stopped."
         "Correct the cause that the text names.",
     1305 LEADER_PROCESS_GONE Info
-        "The leader's host refused a connection, and the leader did not answer for two heartbeat intervals. This voter does not wait for the leader timeout."
+        "The leader's host refused a connection, and the leader did not answer for two heartbeat intervals."
         "If the leader was not stopped on purpose, read its events.",
     1310 INTAKE_SLOWED Warning
         "The leader slows commands, because the snapshots of the named member fall behind the log."
@@ -420,7 +420,7 @@ catalogue! {
         "Output messages could not be written and no longer fit in memory. This node drops them, and keeps the log to rebuild them."
         "Free disk space, or check the disk. Other nodes still serve the messages.",
     1322 OUTPUT_CORRUPT Error
-        "An output file is corrupt or was deleted. Its messages are restored from the log or another member."
+        "An output file is corrupt or was deleted."
         "Check the disk.",
     1323 OUTPUT_REPAIRED Info
         "Output that was torn, corrupt or of a discarded history was removed, or missing output was restored."
@@ -430,10 +430,10 @@ catalogue! {
         "After a warning, start any member that is down.",
     1325 OUTPUT_PURGED Info "Retention deleted output segments." "",
     1326 OUTPUT_STALLED Warning
-        "The output files are written too slowly, so the node has delayed applying entries for at least a second. On the leader this delays replies. Reported at most once a minute."
+        "The output files are written too slowly, so the node has delayed applying entries for at least a second. Reported at most once a minute."
         "Check the disk. If this node is the leader, transfer leadership.",
     1330 SUBSCRIBER_REFUSED Warning
-        "The node refused or disconnected subscribers. Reported at most once a minute, with the latest address and reason."
+        "The node refused or disconnected subscribers. Reported at most once a minute."
         "Correct the cause that the text names.",
     1331 MOLD_FAILED Warning
         "The node could not read or send MoldUDP64 messages. Reported at most once a minute."
@@ -445,7 +445,7 @@ catalogue! {
         "This node's key file was from before a rotation. The node has replaced it with that of a member."
         "Renew the copy from which the old file came, such as a backup or configuration management.",
     1346 NAMES_SUSPENDED Warning
-        "A credential was replaced or revoked with `--hold-names`. Its identity can open no session name without a row until an operator has kept or ended the suspended ones."
+        "A credential was replaced or revoked with `--hold-names`, so its session names are suspended."
         "Run `quorate names keep IDENTITY NAME...` for the journals that continue, and then `quorate names end IDENTITY --suspended`.",
     1347 NAMES_RESTARTED Warning
         "A credential with session names was replaced or revoked without `--hold-names`. Under a new credential, those names start again at 0."
@@ -487,19 +487,19 @@ catalogue! {
         "The leader packs commands into runs, and a connected edge runs an older release. It stops copying the log at the first run that it cannot read."
         "Upgrade the edge.",
     1420 SPLIT_BRAIN Error
-        "Two generations each have a leader and accept commands, because the nodes cannot tell which is the real one, or one side runs an older release or has other `[group]` settings. The node is not ready. Repeated every minute."
+        "Two generations each have a leader and accept commands. An older release on one side can cause this. The node is not ready. Repeated every minute."
         "Find out which side has the real data, and run `quorate stop --cluster` on the other.",
     1421 SPLIT_BRAIN_ENDED Info
         "The node no longer hears two leaders."
         "Check that one has stopped.",
     1422 HISTORY_SUPERSEDED Error
-        "Another history serves in place of this node's or contests it, and the node has not joined it. It refuses commands, queries and subscribers. Repeated every minute."
+        "Another history serves in place of this node's or contests it, and the node has not joined it. Repeated every minute."
         "Run `quorate status`, which shows what each side holds, and follow its line `next`.",
     1423 LOGS_INCOMPLETE Error
-        "Every voter answers, but too few have a complete log to elect a leader. They have got new disks, and have not finished copying. Repeated every minute."
+        "Every voter answers, but too few have a complete log to elect a leader. Repeated every minute."
         "Run `quorate recover` on the node with the longest log, or `quorate recover --from` with an old data directory or a backup.",
     1424 MEMBER_DISCARDED Warning
-        "On the leader: a member has discarded entries in order to follow this history. The event counts them and their commands."
+        "On the leader: a member has discarded entries in order to follow this history."
         "Print them on that member with `quorate log loss`, and reconcile them with the clients.",
     1425 RIVAL_HISTORY Error
         "This history serves, but a node of another one has commands that it lacks, and that no recovery has given up. Repeated every minute."
@@ -542,7 +542,7 @@ catalogue! {
         "A command or a query kept the node from all other work for 100 ms or more, or has run for 5 s. Reported at most once a second."
         "Divide the command's work, or run the query as a report.",
     1510 CALL_RESULT_REJECTED Error
-        "The command with a call's outcome was rejected. It is retried while timers, events or streams are at their limit, and otherwise dropped. Reported at most once a second."
+        "The command with a call's outcome was rejected. Reported at most once a second."
         "Fix the service, or remove the named cause.",
     1511 EVENTS_INTERRUPTED Warning
         "A leader handed over or stopped while service events were under way. The next leader delivers them again."

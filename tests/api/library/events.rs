@@ -136,20 +136,22 @@ fn tracing_receives_events_and_a_blocked_subscriber_does_not_block_the_node() {
 /// The alerts whose runbooks have the remedies for these events. `cargo rules` checks the links.
 const RUNBOOKS: &[(&str, &[u16])] = &[
     ("QuorateNoQuorum", &[1009]),
+    ("QuorateNodeDown", &[1107]),
     ("QuorateSplitBrain", &[1420]),
     ("QuorateRivalHistory", &[1425]),
-    ("QuorateDiverged", &[1182]),
+    ("QuorateDiverged", &[1103, 1182]),
     ("QuorateNamesSuspended", &[1346]),
     ("QuorateStateDisputed", &[1503]),
     ("QuorateDiskLow", &[1160]),
     ("QuorateDiskUnusable", &[1108, 1161, 1163, 1165]),
     ("QuorateRetentionFailing", &[1151, 1152]),
     ("QuorateSnapshotFailing", &[1132]),
-    ("QuorateCorruption", &[1131, 1170]),
+    ("QuorateCorruption", &[1131, 1170, 1176]),
     ("QuorateSiteSwitchStalled", &[1462]),
     ("QuorateOutputFailing", &[1320, 1321, 1322, 1326]),
     ("QuorateSubscribersRefused", &[1330]),
     ("QuorateMoldFailing", &[1331]),
+    ("QuorateGatewayReloadFailed", &[1561]),
     ("QuorateFixThrottled", &[1563]),
     ("QuorateFixMessagesLost", &[1543]),
     ("QuorateTimerFailing", &[1501]),
@@ -171,6 +173,9 @@ const GUIDES: &[(&str, &str, &[u16])] = &[
     ("Truncated entries", "monitor.md#truncated-entries", &[1104, 1122, 1373, 1424]),
     ("Recover a cluster", "recover.md#find-the-next-command", &[1231, 1422, 1423]),
     ("Session names", "manage-session-names.md#continue-names-under-a-new-credential", &[1347]),
+    ("Sustained load", "tune-latency.md#sustained-load", &[1310]),
+    ("Encrypt datagrams", "keys-and-certificates.md#encrypt-datagrams", &[1365]),
+    ("Finalize", "upgrade.md#finalize", &[1316]),
 ];
 
 fn link_to_remedy(code: u16) -> Option<String> {
@@ -187,16 +192,15 @@ fn events_page_is_current() {
     let page = fs::read_to_string(&path).unwrap();
     let (introduction, _) = page.split_once("-->\n").unwrap();
     let mut expected = format!("{introduction}-->\n\n");
-    expected.push_str("| Code | Name | Severity | Meaning | Action |\n|---|---|---|---|---|\n");
+    expected.push_str("| Code | Severity | Meaning | Action |\n|---|---|---|---|\n");
     for info in EventCode::CATALOGUE {
-        let (code, name, severity) = (info.code, info.name, info.severity);
+        let code = info.code;
         let action = match link_to_remedy(code.number()) {
             Some(link) => format!("See {link}."),
             None if info.action.is_empty() => "None.".to_owned(),
             None => info.action.to_owned(),
         };
-        writeln!(expected, "| {code} | `{name}` | {severity} | {} | {action} |", info.meaning)
-            .unwrap();
+        writeln!(expected, "| {code} | {} | {} | {action} |", info.severity, info.meaning).unwrap();
     }
     if std::env::var_os("QUORATE_BLESS").is_some() {
         fs::write(&path, &expected).unwrap();
