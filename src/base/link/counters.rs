@@ -369,7 +369,7 @@ shared_words! {
     clock,
     /// The same moment, ns since the Unix epoch (control).
     time,
-    /// When the node started, ns since the Unix epoch (control).
+    /// When the node started, ns since the Unix epoch. Metric: `quorate_start_timestamp_seconds` (control).
     started,
     /// One entry in this many is sampled in `stages`; 0: none (core).
     stages_every,
@@ -460,7 +460,8 @@ shared_words! {
     calls_held,
     /// 1 while new calls are held too (core).
     holds_calls,
-    /// On a leader, how long the first due timer has waited for room in the queue of service events, ms (core).
+    /// On a leader, how long the first due timer has waited for room in the queue of service events, ms.
+    /// Metric: `quorate_timers_waiting_seconds` (core).
     timers_waiting_ms,
     /// 1 while a session or the timers wait for room in the queue of service events.
     /// Metric: `quorate_service_events_backlogged` (core).

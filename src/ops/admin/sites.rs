@@ -26,10 +26,13 @@ pub struct Site {
     pub other_history: Vec<u16>,
     /// Whether `current` is a majority of the members that vote while the site is active, and
     /// one of them hears enough members to lead.
+    /// Metric by `site`: `quorate_site_ready`.
     pub ready: bool,
     /// The entries that the site's most advanced member lacks, or null if that is unknown.
+    /// Metric by `site`: `quorate_site_lag_entries`.
     pub lag_entries: Option<u64>,
     /// The age of the oldest of those entries, or null if that is unknown.
+    /// Metric by `site`: `quorate_site_lag_seconds`.
     pub lag_seconds: Option<f64>,
 }
 

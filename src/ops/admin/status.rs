@@ -104,7 +104,7 @@ pub struct Status {
     pub clock: Clock,
     /// The cluster settings that `quorate set` changes.
     pub controls: Controls,
-    /// The service version. The text output has it once `newest` exceeds 1.
+    /// The service version.
     pub service_version: ServiceVersion,
     /// The progress of `quorate stop --cluster`.
     pub group_stop: GroupStop,
@@ -128,15 +128,16 @@ pub struct Status {
     pub latency: Latency,
     /// The answers of `/healthz` and `/readyz`.
     pub health: Option<Health>,
-    /// The progress of an upgrade. The text output has it until the upgrade is finalized.
+    /// The progress of an upgrade.
     pub upgrade: Option<Upgrade>,
     /// The session names that need an operator's attention.
     pub session_names: SessionNames,
     /// The commands and queries that took 100 ms or more (Q-1506).
     pub slow_requests: SlowRequests,
-    /// The limits that can be raised. The text output has a line `limit_NAME` for each.
+    /// The limits that can be raised.
     pub capacities: Vec<Capacity>,
     /// A message for each location whose recorded commit this node cannot check out. Absent if there is none.
+    /// Their number: `quorate_locations_without_code`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_code: Vec<String>,
 }
@@ -159,9 +160,9 @@ objects! {
     }
 
     struct Latency {
-        /// On the leader, the time from receiving a sampled entry to committing it.
+        /// On the leader, the time from receiving a sampled entry to committing it. Histogram: `quorate_commit_duration_seconds`.
         commit: Histogram,
-        /// The time to write and sync one batch of the log.
+        /// The time to write and sync one batch of the log. Histogram: `quorate_sync_duration_seconds`.
         sync: Histogram,
     }
 
@@ -185,9 +186,9 @@ objects! {
         ready: bool,
         /// Why the node is not alive or not ready.
         problems: Vec<String>,
-        /// The time since the core thread's last cycle.
+        /// The time since the core thread's last cycle. As a metric: `quorate_core_cycle_age_seconds`.
         core_cycle_age_ms: Option<u64>,
-        /// The time since the applied state was last known to be current.
+        /// The time since the applied state was last known to be current. As a metric: `quorate_apply_lag_seconds`.
         apply_lag_ms: Option<u64>,
     }
 
@@ -227,11 +228,11 @@ objects! {
     struct Capacity {
         /// The limit's name, such as `sessions_max`.
         name: String,
-        /// The value in force.
+        /// The value in force. Metric by `limit`: `quorate_capacity_limit`.
         limit: u64,
-        /// The highest value for which this node has memory.
+        /// The highest value for which this node has memory. Metric by `limit`: `quorate_capacity_room`.
         room: u64,
-        /// The amount in use, or null if it is not measured.
+        /// The amount in use, or null if it is not measured. Metric by `limit`: `quorate_capacity_used`.
         used: Option<u64>,
     }
 
@@ -298,22 +299,21 @@ objects! {
         superseded: Option<String>,
         /// What is missing, if too few voters have a complete log. The text output has it as `INCOMPLETE`.
         incomplete: Option<String>,
-        /// What an operator should do next about a lost quorum or another history. The text output ends with it, as `next`.
+        /// What an operator should do next about a lost quorum or another history.
         next: Option<String>,
         /// For each other history that this node hears, the commands that only one side has.
         /// While none answers and `next` would give one up, this has the last comparison, or says that there is none.
-        /// The text output has each as `since_fork`.
         since_fork: Vec<String>,
         /// `quorate rejoin` would make this node follow a leader that it hears.
         can_rejoin: bool,
-        /// The node can restart itself, so `recover` and `rejoin` work while it runs. Otherwise the console does not offer them.
+        /// The node can restart itself, so `recover` and `rejoin` work while it runs.
         can_restart: bool,
     }
 
     struct SlowRequests {
-        /// How many have ended since the node started.
+        /// How many have ended since the node started. Metric: `quorate_slow_requests_total`.
         count: u64,
-        /// The last one. The text output has it as `slow_request`.
+        /// The last one.
         last: Option<SlowRequest>,
     }
 
@@ -341,7 +341,7 @@ objects! {
     }
 
     struct Snapshots {
-        /// The snapshot that is being taken. The text output has it as `snapshot`.
+        /// The snapshot that is being taken.
         progress: Option<SnapshotProgress>,
         /// The newest snapshot.
         newest: Option<Snapshot>,
@@ -404,7 +404,7 @@ objects! {
     struct Retention {
         /// The first position of the log.
         first: u64,
-        /// The positions of the snapshots.
+        /// The positions of the snapshots. Their number: `quorate_snapshots`.
         snapshots: Vec<u64>,
         /// What keeps the oldest segment: `limits`, `snapshots` or `member`.
         pinned_by: Option<PinnedBy>,
@@ -513,9 +513,9 @@ objects! {
         sync: Option<String>,
         /// Why `sync` is `unknown`.
         sync_failure: Option<String>,
-        /// The kernel's upper bound on the clock's error.
+        /// The kernel's upper bound on the clock's error. As a metric: `quorate_clock_max_error_seconds`.
         max_error_us: Option<u64>,
-        /// The kernel's estimate of that error.
+        /// The kernel's estimate of that error. As a metric: `quorate_clock_estimated_error_seconds`.
         estimated_error_us: Option<u64>,
     }
 

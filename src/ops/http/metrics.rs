@@ -191,7 +191,7 @@ fn service(page: &mut Page, status: &Status) {
         .value(status.counter("query_panics"));
     page.metric("slow_requests_total", "Commands and queries that took 100 ms or more.")
         .value(status.slow_requests.count);
-    page.metric("slow_request_seconds", "The duration of the last of them. The labels name it.");
+    page.metric("slow_request_seconds", "The last slow request's duration, by kind and request.");
     if let Some(last) = &status.slow_requests.last {
         let labels = [("kind", last.kind.as_str()), ("request", last.name.as_str())];
         page.series(&labels, seconds_of_ms(last.duration_ms));

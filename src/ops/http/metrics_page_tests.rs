@@ -87,7 +87,7 @@ fn served() -> String {
     outage::render(&vitals) + &metrics::render(&sample, &refusals, Some(expiry))
 }
 
-/// A metric that equals a status key shares the row of that key, and is only named here.
+/// A metric that reports a status key shares the row of that key, and is only named here.
 fn tables(served: &str) -> String {
     let status_page = fs::read_to_string(STATUS_PAGE).unwrap();
     let mut shared = Vec::new();
@@ -95,15 +95,14 @@ fn tables(served: &str) -> String {
     for metric in served.split("# HELP ").skip(1) {
         let mut lines = metric.lines();
         let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
-        let kind = lines.next().unwrap().rsplit(' ').next().unwrap();
         if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == name) {
-            writeln!(text, "\n## {heading}\n\n| Metric | Type | Labels | Meaning |").unwrap();
-            text.push_str("|---|---|---|---|\n");
+            writeln!(text, "\n## {heading}\n\n| Metric | Labels | Meaning |").unwrap();
+            text.push_str("|---|---|---|\n");
         }
-        if status_page.contains(&format!("Metric: `{name}`")) {
+        if status_page.contains(&format!(": `{name}`")) {
             shared.push(format!("`{name}`"));
         } else {
-            writeln!(text, "| `{name}` | {kind} | {} | {help} |", labels(lines)).unwrap();
+            writeln!(text, "| `{name}` | {} | {help} |", labels(lines)).unwrap();
         }
     }
     shared.sort_unstable();
