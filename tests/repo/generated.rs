@@ -1,7 +1,7 @@
-//! Generates the status page's tables from doc comments, and the limits page's numbers from constants.
-//! `QUORATE_BLESS=1 cargo rules` rewrites the pages. The keys of the FIX gateway file are only compared.
+//! Generates the tables of the status page and of the FIX gateway file from doc comments, and the limits
+//! page's numbers from constants. `QUORATE_BLESS=1 cargo rules` rewrites the pages.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 
@@ -60,24 +60,30 @@ fn limits_page_is_current() {
 }
 
 #[test]
-fn fix_file_page_has_exactly_the_keys_of_the_file() {
-    let page = read("docs/reference/fix-file.md");
-    let source = read("src/runtime/fix/config.rs") + &read("src/runtime/fix/defaults.rs");
-    let declared = |name: &str| -> BTreeSet<String> {
-        let all = fields(&source, &format!("struct {name} {{\n"));
-        all.into_iter().map(|field| field.key).collect()
-    };
-    let section =
-        |heading: &str| page.split("\n## ").find(|text| text.starts_with(heading)).unwrap();
-    let listed = |heading: &str| -> BTreeSet<String> {
-        let cells = section(heading).lines().filter_map(|row| row.split('|').nth(1));
-        cells.flat_map(quoted_names).collect()
-    };
-    assert_eq!(listed("Keys of the gateway"), declared("Fields"));
-    let accepting = listed("Keys of a counterparty");
-    assert_eq!(&accepting | &listed("Keys for dialling"), declared("Counterparty"));
-    let (_, shared) = section("Shared defaults").split_once(" takes ").unwrap();
-    assert_eq!(quoted_names(shared.split_once('.').unwrap().0), declared("Defaults"));
+fn fix_file_page_is_current() {
+    let source = read("src/runtime/fix/config.rs");
+    let shared = fields(&read("src/runtime/fix/defaults.rs"), "struct Defaults {\n");
+    let shared: Vec<_> = shared.iter().map(|field| format!("`{}`", field.key)).collect();
+    let (last, others) = shared.split_last().unwrap();
+    let shared = format!("The table `[defaults]` takes {} and {last}.\n", others.join(", "));
+
+    let gateway = fields(&source, "struct Fields {\n");
+    let mut counterparty = fields(&source, "struct Counterparty {\n");
+    let connect = counterparty.iter().position(|field| field.key == "connect").unwrap();
+    let dialling = counterparty.split_off(connect);
+
+    let mut page = read("docs/reference/fix-file.md");
+    page = with_table(&page, "src/runtime/fix/defaults.rs", &shared);
+    for (part, keys) in
+        [("gateway", gateway), ("counterparty", counterparty), ("dialling", dialling)]
+    {
+        page = with_table(
+            &page,
+            &format!("src/runtime/fix/config.rs ({part})"),
+            &settings_table(&keys),
+        );
+    }
+    assert_current("docs/reference/fix-file.md", &page);
 }
 
 #[test]
@@ -88,12 +94,6 @@ fn an_outdated_limit_is_rewritten_in_its_unit() {
         "| Top 10 | 2 MiB, in 3 s, 7 times <!-- A B --> | 431 |"
     );
     assert_eq!(with_constants("| N | 5 <!-- A --> |", value), "| N | 2,097,152 <!-- A --> |");
-}
-
-/// The names in backticks, without the brackets of a TOML table.
-fn quoted_names(text: &str) -> BTreeSet<String> {
-    let names = text.split('`').skip(1).step_by(2);
-    names.map(|name| name.trim_matches(['[', ']']).to_owned()).collect()
 }
 
 fn read(path: &str) -> String {
@@ -120,6 +120,8 @@ struct Field {
     key: String,
     type_name: String,
     doc: String,
+    link: Option<String>,
+    has_default: bool,
     is_flattened: bool,
 }
 
@@ -130,10 +132,13 @@ fn fields(source: &str, opening: &str) -> Vec<Field> {
     for line in body.lines().map(str::trim).take_while(|line| !matches!(*line, "}" | ";")) {
         if let Some(text) = line.strip_prefix("///") {
             field.doc.push_str(text);
+        } else if let Some(link) = line.strip_prefix("// Manual: ") {
+            field.link = Some(link.to_owned());
         } else if let Some((_, rest)) = line.split_once("rename = \"") {
             rest.split('"').next().unwrap().clone_into(&mut field.key);
         } else if line.starts_with("#[") {
             field.is_flattened |= line.contains("flatten");
+            field.has_default |= line.contains("default");
         } else if let Some(line) = line.trim_start_matches("pub ").strip_suffix(',') {
             let (name, type_name) = line.split_once(": ").unwrap_or((line, ""));
             if field.key.is_empty() {
@@ -144,6 +149,27 @@ fn fields(source: &str, opening: &str) -> Vec<Field> {
         }
     }
     all
+}
+
+/// A setting's default follows from its type, unless its comment ends with `Default:` and a value.
+fn settings_table(settings: &[Field]) -> String {
+    let mut table = String::from("| Key | Default | Meaning |\n|---|---|---|\n");
+    for Field { key, type_name, doc, link, has_default, .. } in settings {
+        assert!(!doc.is_empty(), "the key {key} needs a doc comment");
+        let is_optional = *has_default || type_name.starts_with("Option<");
+        let implied = match type_name.as_str() {
+            _ if !is_optional => "Required",
+            "bool" => "`false`",
+            _ => "None",
+        };
+        let (meaning, default) = doc.split_once(" Default: ").unwrap_or((doc, implied));
+        let name = match link {
+            Some(link) => format!("[`{key}`]({link})"),
+            None => format!("`{key}`"),
+        };
+        writeln!(table, "| {name} | {} | {meaning} |", default.trim_end_matches('.')).unwrap();
+    }
+    table
 }
 
 /// Writes a row for each field of a struct, and of the structs within it. `seen` has the key under

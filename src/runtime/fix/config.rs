@@ -1,4 +1,7 @@
 //! A gateway's settings, and their file.
+//!
+//! The key tables of `docs/reference/fix-file.md` are generated from the comments in `Fields` and
+//! `Counterparty`. `Default:` states a default that the type does not imply, and `Manual:` links the key.
 
 use core::fmt::Display;
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,129 +65,195 @@ pub struct GatewayConfig {
 #[non_exhaustive]
 #[allow(clippy::struct_excessive_bools)] // each is a key of the file
 pub struct Counterparty {
-    /// The `SenderCompID` of its messages.
+    /// The counterparty's `SenderCompID`.
     pub comp_id: String,
-    /// The credential file of its identity, which is read at each Logon.
+    /// Its file from `quorate identity issue`, which the gateway reads at each Logon.
     pub credential: PathBuf,
-    /// The `Password` of its Logon. The default is the credential's `soup_password`. With `connect`,
-    /// it is the `Password` of the gateway's Logon, and has no default.
+    /// The password that its Logon must contain. With `connect`, the gateway sends it instead, and it
+    /// has no default.
+    /// Default: The credential's `soup_password`.
+    // Manual: fix-protocol.md#passwords
     pub password: Option<String>,
-    /// Accepts its Logon from anybody who can connect.
+    /// Accepts its Logon without a password. Unless it needs a client certificate, anybody who can
+    /// reach the port can then log on.
     #[serde(default)]
     pub no_password: bool,
-    /// A PEM file with the client certificates that it may present, which is read at each Logon.
+    /// A PEM file with the client certificates that it may present, which may be self-signed. List the
+    /// old and the new one during a renewal.
+    // Manual: fix-protocol.md#client-certificates
     pub client_certificate: Option<PathBuf>,
-    /// A PEM file with the authorities that may issue its client certificate, for `client_name`.
+    /// A PEM file with the authorities that may issue its certificate for client authentication. Use it
+    /// with `client_name`, instead of `client_certificate`.
+    // Manual: fix-protocol.md#client-certificates
     pub client_authority: Option<PathBuf>,
-    /// The DNS name that a certificate from `client_authority` must have.
+    /// The DNS name that a certificate from `client_authority` must have among its subject alternative
+    /// names. A wildcard does not match.
     pub client_name: Option<String>,
-    /// The only version that it may use. Without one, it may use any that it has a dictionary for.
+    /// The only version with which it may log on, such as `"FIX.4.4"`.
+    /// Default: The gateway's, or any that it has a dictionary for.
+    // Manual: fix-protocol.md#versions
     pub version: Option<Version>,
-    /// Dictionary files that replace the gateway's: one for each version, and one for FIXT 1.1.
+    /// Its dictionary file, or a list with one for each version that it may use.
+    /// Default: The gateway's.
     #[serde(default, deserialize_with = "super::dialects::paths")]
     pub dictionary: Vec<PathBuf>,
-    /// The FIXT 1.1 dictionary, which FIX 5.0 and later need.
+    /// Its FIXT 1.1 dictionary file, which FIX 5.0 and later need.
+    /// Default: The gateway's.
     pub transport_dictionary: Option<PathBuf>,
-    /// Accepts extra fields, empty fields, unlisted values and any order of fields.
+    /// With `true`, accepts extra fields, empty fields, unlisted values and any order of fields.
+    /// Default: The gateway's.
+    // Manual: fix-protocol.md#validation
     pub lenient: Option<bool>,
-    /// With `false`, its messages are not validated, and the dictionary only describes their groups.
+    /// With `false`, accepts any message that can be split into fields. The dictionary then only
+    /// describes groups and data fields.
+    /// Default: `true`.
     pub validate: Option<bool>,
-    /// Enables [`Application::cancel_orders`](quorate_machine::fix::Application::cancel_orders).
+    /// Calls `Application::cancel_orders` whenever a connection ends.
+    // Manual: #cancel-on-disconnect
     #[serde(default)]
     pub cancel_on_disconnect: bool,
-    /// Starts both sequences at 1 for each connection, so that no earlier message can be requested.
+    /// Starts both sequence numbers at 1 for each connection, so that no earlier message can be
+    /// requested.
+    // Manual: #reset-on-logon
     #[serde(default)]
     pub reset_on_logon: bool,
-    /// Its application ignores a report whose `ExecID` it already has, so that unconfirmed reports can
-    /// be repeated after a reset. Otherwise a notice names them.
+    /// States that its application ignores a report whose `ExecID` it already has, so that unconfirmed
+    /// reports can be repeated after a reset.
+    // Manual: fix-protocol.md#what-a-reset-does
     #[serde(default, alias = "recognizes_repeats")]
     pub recognises_repeats: bool,
-    /// When both sequences start again at 1: `17:00` in `time_zone`, or `17:00 Europe/Paris`.
+    /// When both sequence numbers return to 1, as `"HH:MM"` or `"HH:MM:SS"`. A space and an IANA time
+    /// zone may follow.
+    // Manual: #daily-reset
     pub daily_reset: Option<String>,
-    /// Like `daily_reset`, but once a week: `Sat 12:00`.
+    /// Like `daily_reset`, but once a week, as in `"Sat 12:00"`.
     pub weekly_reset: Option<String>,
-    /// The IANA time zone of the resets and periods. The default is UTC.
+    /// The IANA time zone of the resets and of `open` and `closed`.
+    /// Default: `"UTC"`.
     pub time_zone: Option<String>,
-    /// The periods in which it may be logged on, such as `Mon-Fri 08:00-17:00`. The default is always.
+    /// Up to 400 periods in which it may be logged on, such as `["Mon-Fri 08:00-17:00"]`.
+    /// Default: Always.
+    // Manual: #schedules
     pub open: Option<Vec<String>>,
-    /// Exceptions to `open`, such as `12:00-13:00` or `2027-01-01`.
+    /// Up to 400 exceptions to `open`, such as breaks and holidays.
+    // Manual: #schedules
     #[serde(default)]
     pub closed: Vec<String>,
-    /// The orders that it may send per second, from 1 to 1,000,000. The default is no throttle. With
-    /// `connect`, it is the number of messages that it gets per second.
+    /// The orders that it may send per second, from 1 to 1,000,000. With `connect`, it limits the
+    /// messages to the counterparty instead.
+    // Manual: #throttles
     pub throttle_rate: Option<u32>,
-    /// The orders that it may send at once. The default is `throttle_rate`. With `connect`, it is the
-    /// number of messages that it gets at once, and the default is a tenth of the rate.
+    /// How many may be sent at once, from 1 to 1,000,000. With `connect`, the limit is the rate.
+    /// Default: `throttle_rate`, or a tenth of it with `connect`.
     pub throttle_burst: Option<u32>,
-    /// How many of its messages may be on their way through the cluster, from 1 to 256. The default
-    /// is 16, or 128 while it is the gateway's only active counterparty.
+    /// How many of its messages may be on their way through the cluster, from 1 to 256.
+    /// Default: 16, or 128 while no other counterparty is active.
+    // Manual: #floods
     pub in_flight_max: Option<u32>,
-    /// Takes nothing from the file's `[defaults]`.
+    /// Takes nothing from `[defaults]`.
     #[serde(default)]
     ignore_defaults: bool,
-    /// Addresses of the form `HOST:PORT`, in order of preference. With any, a gateway dials this
-    /// counterparty instead of accepting its connections. The remaining fields need one.
+    /// Its address as `"HOST:PORT"`, or a list of up to 16 in order of preference. A gateway then dials
+    /// the counterparty, and refuses its connections. The settings below need this one.
+    // Manual: fix-protocol.md#dialled-sessions
     #[serde(default, deserialize_with = "super::destination::addresses")]
     pub connect: Vec<String>,
-    /// The `SenderCompID` of outbound messages. The default is the gateway's `comp_id`.
+    /// The `SenderCompID` of outbound messages.
+    /// Default: The gateway's `comp_id`.
     pub sender_comp_id: Option<String>,
-    /// The `TargetCompID` of outbound messages. The default is `comp_id`.
+    /// The `TargetCompID` of outbound messages. With it, `comp_id` is only a name, so you can have
+    /// several sessions with one venue.
+    /// Default: `comp_id`.
     pub target_comp_id: Option<String>,
-    /// An order that is older than this is never transmitted. The default is 5,000.
+    /// The age after which an order is not transmitted, from 10 to 86,400,000.
+    /// Default: `5000`.
+    // Manual: fix-protocol.md#stale-orders
     pub order_age_max_ms: Option<u32>,
-    /// Its own message types that only cancel orders, such as a batch cancel. They never expire, and
-    /// are sent during a suspension.
+    /// Up to 16 of the venue's own message types that only cancel, such as `["U4"]`. They never expire,
+    /// and are sent during a suspension, so list none that can enter an order.
+    // Manual: fix-protocol.md#the-kill-switch
     #[serde(default)]
     pub cancel_types: Vec<String>,
-    /// The `HeartBtInt`. The default is 30.
+    /// The `HeartBtInt`, from 1 to 3,600.
+    /// Default: `30`.
     pub heartbeat_s: Option<u32>,
-    /// The longest pause between two attempts to connect. The default is 30, or 20 after a failed Logon.
+    /// The longest pause before an attempt to connect, up to 3,600. A value below 20 does not apply to
+    /// failed Logons.
+    /// Default: `30`, or `20` after a failed Logon.
+    // Manual: fix-protocol.md#the-retry-clock
     pub reconnect_max_s: Option<u32>,
-    /// The shortest pause before an attempt, at any gateway and address.
+    /// The shortest pause before an attempt, from 1 to 3,600.
+    // Manual: fix-protocol.md#the-retry-clock
     pub reconnect_min_s: Option<u32>,
-    /// The most messages that one `ResendRequest` asks for. The default is 1,000.
+    /// The most messages that one ResendRequest asks for, from 1 to 1,000,000.
+    /// Default: `1000`.
     pub resend_request_max: Option<u32>,
-    /// A key for [`Application::complete_logon`](quorate_machine::fix::Application::complete_logon). It is never sent.
+    /// A key with which `Application::complete_logon` signs the Logon. It is never sent.
+    // Manual: ../how-to/connect-to-a-venue.md#sign-the-logon
     pub logon_secret: Option<String>,
-    /// The `Username` of the gateway's Logon.
+    /// The `Username` (553) of the Logon.
     pub username: Option<String>,
-    /// Puts `NextExpectedMsgSeqNum` into the gateway's Logon.
+    /// Puts `NextExpectedMsgSeqNum` (789) into the Logon.
     #[serde(default)]
     pub send_next_expected: bool,
-    /// Further fields of the gateway's Logon, by tag. They never enter the log.
+    /// A table of up to 32 further fields of the Logon, by tag. The gateway adds the length of
+    /// `RawData` (96).
     #[serde(default)]
     pub logon_fields: BTreeMap<String, String>,
-    /// Routing fields for each outbound message, such as `SenderSubID`, by tag.
+    /// A table of routing fields for each outbound message that lacks them. It takes the tags 50, 57,
+    /// 115, 116, 128, 129 and 142 to 145.
     #[serde(default)]
     pub header_fields: BTreeMap<String, String>,
-    /// Connects over TLS.
+    /// Connects over TLS, and checks the server's certificate.
     #[serde(default)]
     pub tls: bool,
-    /// A PEM file with the authorities of its server certificate, or with that certificate itself.
-    /// The default is the host's file of authorities.
+    /// A PEM file with the authorities of the server's certificate. It may instead hold that
+    /// certificate itself, whose names are then not checked.
+    /// Default: The host's authorities.
     pub server_authority: Option<PathBuf>,
-    /// The name that its server certificate must have. The default is the host in `connect`.
+    /// The DNS name or IP address that the server's certificate must have.
+    /// Default: The host in `connect`.
     pub server_name: Option<String>,
-    /// A PEM file with the client certificate chain that the gateway presents, and its key.
+    /// A PEM file with the gateway's client certificate chain and private key.
     pub own_certificate: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fields {
+    /// The cluster's client file, which must have `outputs`. Its `credential_file` is not used.
+    // Manual: client-file.md
     client: PathBuf,
+    /// The gateway's `SenderCompID`. A `comp_id` has 1 to 64 printable ASCII characters, without a
+    /// space at either end.
     comp_id: String,
+    /// The dictionary file for counterparties that have none of their own.
+    // Manual: fix-protocol.md#dictionaries
     dictionary: PathBuf,
+    /// The default for counterparties.
     transport_dictionary: Option<PathBuf>,
+    /// The default for counterparties, unless their own dictionary is for another version.
     version: Option<Version>,
+    /// The default for counterparties.
     #[serde(default)]
     lenient: bool,
+    /// A PEM file with the gateway's certificate chain and private key. With it, every counterparty
+    /// must use TLS.
+    // Manual: fix-protocol.md#tls
     certificate: Option<PathBuf>,
+    /// Allows TLS 1.2 as well as TLS 1.3, also when dialling.
     #[serde(default)]
     allow_tls12: bool,
+    /// How long the gateway waits for a leader with a quorum before it disconnects counterparties, from
+    /// 1 to 600.
+    /// Default: `5`.
+    // Manual: fix-protocol.md#when-something-fails
     cluster_timeout_s: Option<u64>,
+    /// A table of settings for all counterparties.
+    // Manual: #shared-defaults
     #[serde(default)]
     defaults: Defaults,
+    /// One table for each FIX session, up to 1,024.
     #[serde(default)]
     counterparty: Vec<Counterparty>,
 }
