@@ -100,7 +100,7 @@ fn state_before(
     let place = place.map_err(|failure| {
         failure.hint(format_args!(
             "this node cannot compute the state before entry {first}. Choose another entry for all nodes, \
-             or run `quorate set-aside` here in place of this command, once the others serve"
+             or wait until the others serve, and run `quorate rejoin --from` here with a new backup of one"
         ))
     })?;
     Ok((place, state))
