@@ -1,45 +1,22 @@
 //! Many sessions on one channel.
 
-use super::clients::network;
-use super::runs::{LOSSY, client_settings, world};
-use super::{Faults, TestNetwork, World, address};
+use super::gateway_rig::Rig;
+use super::runs::{LOSSY, world};
+use super::{Faults, address};
 use quorate_base::frame::FrameHeader;
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
 use quorate_base::link::ControlToCore;
 use quorate_base::types::{Nanos, Position};
-use quorate_client::{
-    ClientState, CloseCause, Gateway, Outcome, Refusal, SessionEvent, SessionKey, SessionOptions,
-};
-
-struct Rig {
-    world: World,
-    gateway: Gateway<TestNetwork>,
-    replies: Vec<(SessionKey, Vec<u8>)>,
-    closed: Vec<(SessionKey, CloseCause)>,
-    steps_per_poll: u32,
-}
+use quorate_client::{ClientState, CloseCause, Refusal, SessionKey, SessionOptions};
 
 impl Rig {
-    fn new(world: World) -> Self {
-        let gateway = Gateway::new(client_settings(), network(&world)).unwrap();
-        Self { world, gateway, replies: Vec::new(), closed: Vec::new(), steps_per_poll: 1 }
-    }
-
     #[track_caller]
     fn until(&mut self, done: impl Fn(&Self) -> bool) {
-        let end = self.world.now.plus(5 * Nanos::SECOND);
-        while !done(self) {
-            assert!(self.world.now < end, "{} replies", self.replies.len());
-            self.world.run_paced(self.steps_per_poll, 200);
-            self.gateway.poll(self.world.now, |key, event| match event {
-                SessionEvent::Answer(answer) => {
-                    assert_eq!(answer.outcome, Outcome::Applied);
-                    self.replies.push((key, answer.reply.to_vec()));
-                }
-                SessionEvent::Closed(cause) => self.closed.push((key, cause)),
-                _ => {}
-            });
-        }
+        self.step_until(done, |rig| {
+            rig.world.run_paced(rig.steps_per_poll, 200);
+            rig.poll();
+            assert_eq!(rig.failures, []);
+        });
     }
 
     fn open<const N: usize>(&mut self) -> [SessionKey; N] {

@@ -1,91 +1,47 @@
 //! What an idle client learns about its acknowledged commands when the leader changes.
 
-use super::client_rig::Library;
+use super::client_rig::{Library, Rig, Route, Start, User};
 use super::clients::network;
-use super::runs::{client_settings, world};
+use super::runs::client_settings;
 use super::{Faults, Node, TestNetwork, World, leadership, settings};
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::link::ControlToCore;
 use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
-use quorate_client::{
-    Client, ClientSettings, ClientState, CommandRange, Gateway, SessionEvent, SessionOptions,
-};
+use quorate_client::{Client, ClientSettings, ClientState};
 
-struct Rig {
-    world: World,
-    library: Library,
-    answers: usize,
-    reports: Vec<(&'static str, u64, u64)>,
-}
-
+/// These tests have one client.
 impl Rig {
     /// Runs `test` for a client with its own channel, and for a session of a gateway.
     fn each(test: impl Fn(Self)) {
-        for is_carried in [false, true] {
-            let mut world = world(LEVEL_5, Faults::default());
-            world.run(2000, |_| false);
-            let library = if is_carried {
-                let mut gateway = Gateway::new(client_settings(), network(&world)).unwrap();
-                let key = gateway.open(SessionOptions::default()).unwrap();
-                Library::Gateway(Box::new(gateway), key)
-            } else {
-                Library::Own(Box::new(Client::new(client_settings(), network(&world)).unwrap()))
-            };
-            test(Self { world, library, answers: 0, reports: Vec::new() });
+        for route in [Route::Own, Route::Gateway] {
+            let mut rig = Self::new(LEVEL_5, Faults::default());
+            rig.world.run(2000, |_| false);
+            rig.add(route, Start::Open);
+            test(rig);
         }
     }
 
-    fn step(&mut self) {
-        self.world.run_paced(1, 500);
-        let report = |what, range: CommandRange| (what, range.first.0, range.last.0);
-        match &mut self.library {
-            Library::Own(client) => {
-                client.poll(self.world.now, |_| self.answers += 1);
-                self.reports.extend(client.take_lost_commands().map(|it| report("lost", it)));
-                self.reports.extend(client.take_commands_in_doubt().map(|it| report("doubt", it)));
-            }
-            Library::Gateway(gateway, _) => {
-                gateway.poll(self.world.now, |_, event| match event {
-                    SessionEvent::Answer(_) => self.answers += 1,
-                    SessionEvent::CommandsLost(it) => self.reports.push(report("lost", it)),
-                    SessionEvent::CommandsInDoubt(it) => self.reports.push(report("doubt", it)),
-                    _ => {}
-                });
-            }
-        }
-    }
-
-    #[track_caller]
-    fn until(&mut self, done: impl Fn(&Self) -> bool) {
-        let end = self.world.now.plus(8 * Nanos::SECOND);
-        while !done(self) {
-            assert!(self.world.now < end, "{:?} {:?}", self.state(), self.reports);
-            self.step();
-        }
-    }
-
-    /// `None` once the session has ended.
-    fn state(&self) -> Option<ClientState> {
-        self.library.state().filter(|state| !matches!(state, ClientState::Closed(_)))
+    fn has_ended(&self) -> bool {
+        matches!(self.users[0].state(), ClientState::Closed(_))
     }
 
     fn is_open_at(&self, leader: Leadership) -> bool {
-        let channel = match &self.library {
+        let channel = match &self.users[0].library {
             Library::Own(client) => client.channel(),
             Library::Gateway(gateway, _) => gateway.channel.channel(),
         };
-        self.state() == Some(ClientState::Open) && channel.is_some_and(|(_, at)| at == leader)
+        self.users[0].state() == ClientState::Open && channel.is_some_and(|(_, at)| at == leader)
     }
 
     fn send(&mut self) {
-        self.until(|rig| rig.state() == Some(ClientState::Open));
-        self.library.send(b"order");
+        self.until(|rig| rig.users[0].state() == ClientState::Open);
+        self.users[0].send(b"order");
     }
 
-    fn execute(&mut self, count: usize) {
-        for answers in self.answers + 1..=self.answers + count {
+    fn execute_orders(&mut self, count: usize) {
+        for _ in 0..count {
             self.send();
-            self.until(|rig| rig.answers == answers);
+            self.outcomes(0, 1);
         }
     }
 
@@ -116,16 +72,16 @@ impl Rig {
 
     /// Leaves node 1 with one more command that it has not applied, and then lets it welcome the client.
     fn meet_lagging_leader(&mut self, leader: Leadership, loses: usize) {
-        self.execute(3);
+        self.execute_orders(3);
         self.until(|rig| rig.world.all_applied());
         let tail = |rig: &Self| rig.world.nodes[1].core.log.tail().position;
-        let (before, answers) = (tail(self), self.answers);
+        let before = tail(self);
         self.send();
         self.until(|rig| tail(rig) > before);
         self.world.cut_off(&[1]);
         self.world.wire.borrow_mut().flying.retain(|it| it.3 != super::address(1));
-        self.until(|rig| rig.answers > answers);
-        self.execute(loses);
+        self.outcomes(0, 1);
+        self.execute_orders(loses);
         assert_eq!(self.world.nodes[1].core.applied.0, before);
         self.world.nodes[1].core.settings.leader_timeout_ns = 20 * Nanos::SECOND;
         self.lead_alone(leader);
@@ -134,7 +90,10 @@ impl Rig {
         for _ in 0..20 {
             self.step();
         }
-        assert_eq!((self.world.nodes[1].core.applied.0, &self.reports[..]), (before, &[][..]));
+        assert_eq!(
+            (self.world.nodes[1].core.applied.0, &self.users[0].reports[..]),
+            (before, &[][..])
+        );
     }
 }
 
@@ -148,10 +107,10 @@ fn idle_client_learns_exactly_which_commands_are_lost() {
         rig.meet_lagging_leader(recovered(), 2);
         rig.restore_quorum();
         rig.until(|rig| rig.is_open_at(recovered()));
-        assert_eq!(rig.reports, [("lost", 5, 6)]);
+        assert_eq!(rig.users[0].reports, [("lost", 5, 6)]);
         rig.send();
-        rig.until(|rig| rig.state().is_none());
-        assert_eq!(rig.reports.len(), 1);
+        rig.until(Rig::has_ended);
+        assert_eq!(rig.users[0].reports.len(), 1);
     });
 }
 
@@ -160,8 +119,12 @@ fn commands_that_a_new_generation_has_yet_to_apply_are_not_lost() {
     Rig::each(|mut rig| {
         rig.meet_lagging_leader(recovered(), 0);
         rig.restore_quorum();
-        rig.execute(1);
-        assert!(rig.is_open_at(recovered()) && rig.reports.is_empty(), "{:?}", rig.reports);
+        rig.execute_orders(1);
+        assert!(
+            rig.is_open_at(recovered()) && rig.users[0].reports.is_empty(),
+            "{:?}",
+            rig.users[0].reports
+        );
     });
 }
 
@@ -171,8 +134,8 @@ fn ordinary_failover_to_a_lagging_leader_reports_nothing_and_does_not_wait() {
         rig.meet_lagging_leader(leadership(2), 0);
         assert!(rig.is_open_at(leadership(2)));
         rig.restore_quorum();
-        rig.execute(1);
-        assert_eq!(rig.reports, []);
+        rig.execute_orders(1);
+        assert_eq!(rig.users[0].reports, []);
     });
 }
 
@@ -180,24 +143,24 @@ fn ordinary_failover_to_a_lagging_leader_reports_nothing_and_does_not_wait() {
 fn commands_of_a_session_that_a_new_generation_lacks_are_in_doubt() {
     Rig::each(|mut rig| {
         rig.leave_behind();
-        rig.execute(2);
+        rig.execute_orders(2);
         rig.lead_alone(recovered());
         rig.restore_quorum();
-        rig.until(|rig| rig.state().is_none());
-        assert_eq!(rig.reports, [("doubt", 1, 2)]);
+        rig.until(Rig::has_ended);
+        assert_eq!(rig.users[0].reports, [("doubt", 1, 2)]);
     });
 }
 
 #[test]
 fn ordinary_expiry_puts_no_command_in_doubt() {
     Rig::each(|mut rig| {
-        rig.execute(2);
+        rig.execute_orders(2);
         while rig.world.nodes[0].core.state.sessions().count() > 0 {
             rig.world.now = rig.world.now.plus(Nanos::MILLISECOND);
             rig.world.run(1, |_| false);
         }
-        rig.until(|rig| rig.state().is_none());
-        assert_eq!(rig.reports, []);
+        rig.until(Rig::has_ended);
+        assert_eq!(rig.users[0].reports, []);
     });
 }
 
@@ -214,9 +177,10 @@ fn named(world: &mut World, number: u16) -> Box<Client<TestNetwork>> {
 }
 
 fn named_rig() -> Rig {
-    let mut world = world(LEVEL_5, Faults::default());
-    let library = Library::Own(named(&mut world, 0));
-    Rig { world, library, answers: 0, reports: Vec::new() }
+    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let client = named(&mut rig.world, 0);
+    rig.users.push(User::new(Library::Own(client)));
+    rig
 }
 
 #[test]
@@ -225,14 +189,14 @@ fn client_of_a_lost_takeover_does_not_replace_the_client_of_the_new_generation()
     rig.leave_behind();
     // Each takeover raises the epoch.
     for number in 1..=4 {
-        rig.library = Library::Own(named(&mut rig.world, number));
+        rig.users[0].library = Library::Own(named(&mut rig.world, number));
     }
-    rig.execute(2);
+    rig.execute_orders(2);
     rig.lead_alone(recovered());
     rig.restore_quorum();
     let successor = named(&mut rig.world, 5);
-    rig.until(|rig| rig.state().is_none());
-    assert_eq!(rig.reports, [("doubt", 1, 2)]);
+    rig.until(Rig::has_ended);
+    assert_eq!(rig.users[0].reports, [("doubt", 1, 2)]);
     let holder = rig.world.nodes[1].core.state.sessions().holder(successor.session().unwrap());
     assert_eq!(holder.unwrap().client, successor.id());
 }
@@ -240,13 +204,13 @@ fn client_of_a_lost_takeover_does_not_replace_the_client_of_the_new_generation()
 #[test]
 fn named_session_outlives_the_loss_of_its_commands_with_one_in_flight() {
     let mut rig = named_rig();
-    rig.execute(1);
+    rig.execute_orders(1);
     rig.leave_behind();
-    rig.execute(2);
+    rig.execute_orders(2);
     rig.send();
     rig.lead_alone(recovered());
     rig.restore_quorum();
-    rig.until(|rig| rig.state().is_none());
-    assert_eq!(rig.reports, [("lost", 2, 3)]);
+    rig.until(Rig::has_ended);
+    assert_eq!(rig.users[0].reports, [("lost", 2, 3)]);
     assert_eq!(named(&mut rig.world, 1).takeover().unwrap().last_applied.0, 1);
 }

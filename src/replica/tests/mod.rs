@@ -7,6 +7,7 @@ mod distance;
 mod forward;
 mod frozen;
 mod gateway;
+mod gateway_rig;
 mod gather;
 mod generations;
 mod in_place;

@@ -1,27 +1,17 @@
 //! Two clients of one session inside one gateway.
 
-use super::clients::network;
-use super::runs::{client_settings, world};
-use super::{Faults, TestNetwork, World};
+use super::Faults;
+use super::gateway_rig::Rig;
+use super::runs::world;
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
-use quorate_base::types::{ClientSequence, Nanos};
-use quorate_client::{
-    ClientState, Gateway, Outcome, Safeguards, SessionEvent, SessionKey, SessionOptions,
-};
-
-struct Rig {
-    world: World,
-    gateway: Gateway<TestNetwork>,
-    replies: Vec<(SessionKey, Vec<u8>)>,
-    replaced: Vec<SessionKey>,
-}
+use quorate_base::types::ClientSequence;
+use quorate_client::{ClientState, Safeguards, SessionKey, SessionOptions};
 
 impl Rig {
-    fn new(level: u64, safeguards: Safeguards) -> Self {
-        let world = world(level, Faults::default());
-        let mut gateway = Gateway::new(client_settings(), network(&world)).unwrap();
-        gateway.set_safeguards(safeguards);
-        Self { world, gateway, replies: Vec::new(), replaced: Vec::new() }
+    fn with_safeguards(level: u64, safeguards: Safeguards) -> Self {
+        let mut rig = Self::new(world(level, Faults::default()));
+        rig.gateway.set_safeguards(safeguards);
+        rig
     }
 
     fn run_nodes(&mut self) {
@@ -31,29 +21,21 @@ impl Rig {
     /// The nodes commit faster than the gateway hears from them, as if it were far away. Meanwhile
     /// `sender` sends a command, if it can.
     #[track_caller]
-    fn until(&mut self, sender: Option<SessionKey>, done: impl Fn(&Self) -> bool) {
-        let end = self.world.now.plus(5 * Nanos::SECOND);
-        while !done(self) {
-            assert!(self.world.now < end, "{:?}", self.replies);
-            self.gateway.poll(self.world.now, |key, event| match event {
-                SessionEvent::Answer(answer) if answer.outcome == Outcome::Applied => {
-                    self.replies.push((key, answer.reply.to_vec()));
-                }
-                SessionEvent::Replaced => self.replaced.push(key),
-                _ => {}
-            });
-            self.run_nodes();
-            if sender.is_some_and(|key| self.gateway.send(key, b"buy").is_ok()) {
-                self.gateway.flush(self.world.now);
-                self.run_nodes();
+    fn send_until(&mut self, sender: Option<SessionKey>, done: impl Fn(&Self) -> bool) {
+        self.step_until(done, |rig| {
+            rig.poll();
+            rig.run_nodes();
+            if sender.is_some_and(|key| rig.gateway.send(key, b"buy").is_ok()) {
+                rig.gateway.flush(rig.world.now);
+                rig.run_nodes();
             }
-        }
+        });
     }
 
     #[track_caller]
-    fn open(&mut self, options: SessionOptions, sender: Option<SessionKey>) -> SessionKey {
+    fn log_in(&mut self, options: SessionOptions, sender: Option<SessionKey>) -> SessionKey {
         let key = self.gateway.open(options).unwrap();
-        self.until(sender, |rig| rig.gateway.state(key) != Some(ClientState::Connecting));
+        self.send_until(sender, |rig| rig.gateway.state(key) != Some(ClientState::Connecting));
         key
     }
 
@@ -70,18 +52,18 @@ fn named() -> SessionOptions {
 
 /// Returns whether the fence has held.
 fn take_over_while_the_old_client_sends(safeguards: Safeguards, has_name: bool) -> bool {
-    let mut rig = Rig::new(LEVEL_5, safeguards);
+    let mut rig = Rig::with_safeguards(LEVEL_5, safeguards);
     let mut options = if has_name { named() } else { SessionOptions::default() };
-    let old = rig.open(options.clone(), None);
+    let old = rig.log_in(options.clone(), None);
     options.take_over = rig.gateway.ticket(old);
-    let new = rig.open(options, Some(old));
+    let new = rig.log_in(options, Some(old));
     let Some(last) = rig.gateway.takeover(new).map(|it| it.last_applied) else { return false };
-    rig.until(Some(old), |rig| rig.replaced == [old]);
+    rig.send_until(Some(old), |rig| rig.replaced == [old]);
     if rig.applied() != last.0 {
         return false;
     }
     assert_eq!(rig.gateway.send(new, b"cancel all"), Ok(ClientSequence(last.0 + 1)));
-    rig.until(None, |rig| rig.replies.last().is_some_and(|(key, _)| *key == new));
+    rig.send_until(None, |rig| rig.replies.last().is_some_and(|(key, _)| *key == new));
     assert_eq!(rig.replies.pop(), Some((new, b"cancel all".to_vec())));
     rig.applied() == last.0 + 1
 }
@@ -99,26 +81,26 @@ fn either_safeguard_fences_the_old_client() {
 
 #[test]
 fn old_client_goes_on_after_a_takeover_that_is_refused() {
-    let mut rig = Rig::new(LEVEL_4, Safeguards::default());
-    let old = rig.open(SessionOptions::default(), None);
+    let mut rig = Rig::with_safeguards(LEVEL_4, Safeguards::default());
+    let old = rig.log_in(SessionOptions::default(), None);
     let mut options = SessionOptions::default();
     options.take_over = rig.gateway.ticket(old);
     let new = rig.gateway.open(options).unwrap();
     rig.gateway.send(old, b"held back").unwrap();
-    rig.until(None, |rig| !rig.replies.is_empty());
+    rig.send_until(None, |rig| !rig.replies.is_empty());
     assert_eq!((rig.gateway.state(new), rig.replies), (None, vec![(old, b"held back".to_vec())]));
 }
 
 #[test]
 fn last_of_several_logins_at_once_gets_the_session() {
-    let mut rig = Rig::new(LEVEL_5, Safeguards::default());
-    let first = rig.open(named(), None);
+    let mut rig = Rig::with_safeguards(LEVEL_5, Safeguards::default());
+    let first = rig.log_in(named(), None);
     let second = rig.gateway.open(named()).unwrap();
-    let third = rig.open(named(), Some(first));
-    rig.until(None, |rig| rig.replaced.len() == 2);
+    let third = rig.log_in(named(), Some(first));
+    rig.send_until(None, |rig| rig.replaced.len() == 2);
     rig.replaced.sort();
     assert_eq!(rig.replaced, [first, second]);
     rig.gateway.send(third, b"mine").unwrap();
-    rig.until(None, |rig| rig.replies == [(third, b"mine".to_vec())]);
+    rig.send_until(None, |rig| rig.replies == [(third, b"mine".to_vec())]);
     assert_eq!(rig.applied(), 1);
 }
