@@ -46,6 +46,8 @@ const COSTLY: u64 = u64::MAX - 1;
 /// This amount allocates [`GROWTH_PAGES`] for good. Its reply is the thread's page faults so far.
 const GROWING: u64 = u64::MAX - 2;
 const GROWTH_PAGES: usize = 16;
+/// This amount sleeps for [`SLOW_FOR`], so it takes hardly longer on a busy host.
+const SLEEPING: u64 = u64::MAX - 3;
 
 /// A sum; each command adds to it. Tells a test what was called.
 #[derive(Clone, Default, Debug)]
@@ -86,6 +88,8 @@ impl Service for Sum {
         if amount == COSTLY {
             let until_ns = thread_time_ns() + SLOW_FOR.as_nanos() as u64;
             while thread_time_ns() < until_ns {}
+        } else if amount == SLEEPING {
+            std::thread::sleep(SLOW_FOR);
         } else if amount == GROWING {
             (0..GROWTH_PAGES).for_each(|_| self.tell("x".repeat(4096)));
             let stat = fs::read_to_string("/proc/thread-self/stat").unwrap();
@@ -319,7 +323,7 @@ fn stop_applies_the_close_of_the_engine_s_session_behind_slow_commands() {
     add(&engine, 1).unwrap();
     let mut other = engine.client().unwrap();
     for _ in 0..20 {
-        other.client.send(&COSTLY.to_le_bytes()).unwrap();
+        other.client.send(&SLEEPING.to_le_bytes()).unwrap();
     }
     other.client.flush(other.now());
     assert_eq!(engine.stop(), Ended::Orderly);
