@@ -93,7 +93,17 @@ fn nodes_with_different_snapshots_compute_results_again_from_the_same_state() {
         for n in 0 1 2; do rebuild $n $((end - 1000)) | grep kept > "kept-$n"; cmp kept-0 "kept-$n"; done
         kept=$(sed -n 's/.*the state at entry //p' kept-0); ((kept < end - 1000 && kept > end - 1300))
         quorate replay --config node-1.toml > said; grep -x "from_snapshot $kept" said
-        start 0 1 2; settle 0 1 2; load
+        start 0 1 2; settle 0 1 2
+
+        # A node that cannot compute that state takes a backup's, even if its own snapshot is newer.
+        quorate backup --config node-0.toml --to backup
+        seq 10 | quorate send --config node-0.toml > /dev/null; settle 2
+        quorate snapshot --config node-2.toml; quorate stop --config node-2.toml; flock --timeout 60 node-2/lock true
+        snapshot() { quorate replay --config node-2.toml | awk '/^from_snapshot/ { print $2 }'; }
+        own=$(snapshot)
+        quorate rejoin --from backup --yes --config node-2.toml
+        taken=$(snapshot); ((taken >= kept && taken < own))
+        start 2; settle 2; load
     "#;
     Runbook::start(3, &[]).shell(script).run();
 }
