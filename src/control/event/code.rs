@@ -262,7 +262,7 @@ catalogue! {
         "",
     1172 REPAIR_FAILED Error
         "A corrupt segment could not be repaired. The node retries, backing off to every 5 seconds."
-        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start and the others have a leader, move its data directory aside. A sole voter needs a backup, or `quorate recover`.",
+        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start and the others have a leader, run `quorate rejoin`. A sole voter needs a backup, or `quorate recover`.",
     1173 REPAIR_DEFERRED Info
         "The corruption is in the newest data. The repair starts once a sync marker covers it."
         "",

@@ -212,7 +212,7 @@ pub enum RecoveryError {
     /// The start of the log is missing, and no snapshot covers it.
     #[error(
         "{name}: the log before position {lowest} is missing, and no snapshot covers it; restore \
-         the missing segments or a snapshot, or empty the data directory to copy everything from \
+         the missing segments or a snapshot, or run `quorate rejoin` to copy everything from \
          the cluster"
     )]
     NoStart {
@@ -224,8 +224,8 @@ pub enum RecoveryError {
     /// Durable entries are corrupt or missing. They are never truncated, and must be repaired.
     #[error(
         "durable log entries are damaged, and were left unchanged:{}\nStart the node while a peer \
-         that has these entries is running, or empty the data directory to copy everything from \
-         the cluster. If this node is the only voter, do not empty it: restore a backup, or run \
+         that has these entries is running, or run `quorate rejoin` to copy everything from \
+         the cluster. If this node is the only voter, keep its data: restore a backup, or run \
          `quorate recover`",
         super::indented(ranges)
     )]

@@ -408,7 +408,7 @@ fn refused_by(path: &Path, error: &TruncationError) -> Failure {
     if matches!(first.finding, Finding::SealsLost | Finding::NotTheSealedLog) {
         return failure.hint(
             "Entries from a peer cannot fix this kind of damage: if the other nodes have a leader, \
-             empty the data directory",
+             run `quorate rejoin`",
         );
     }
     failure.hint(format_args!(

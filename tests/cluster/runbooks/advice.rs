@@ -50,6 +50,7 @@ fn revocation_on_a_stopped_node_fails_until_its_advice_is_followed() {
 fn advice_about_damaged_files_brings_the_node_back_with_every_command() {
     let script = r#"
         empty() { find "$1" -mindepth 1 -delete; }
+        rejoin() { quorate rejoin --config node-2.toml --yes; }
         seq -f %01000g 300 | quorate send --config node-0.toml --timeout 60 > /dev/null; settle 2; down
 
         for remedy in 'rm node-2/snapshots/.awaited-history' 'quorate rejoin --config node-2.toml --yes'; do
@@ -67,13 +68,13 @@ fn advice_about_damaged_files_brings_the_node_back_with_every_command() {
         rm node-2/0000000000000000.qlog
         # A running peer would repair the log.
         peers="$(< node-0/lock) $(< node-1/lock)"; kill -STOP $peers
-        advises 'empty the data directory'; kill -CONT $peers; empty node-2; start 2; settle 2; progress
+        advises 'run .quorate rejoin'; kill -CONT $peers; settle 0 1; rejoin; start 2; settle 2; progress
 
         # Both sync markers of every segment are lost, and so is an entry.
         crash 2; rm -r "$(head -n 1 node-2/hot.path)"
         for file in node-2/*.qlog; do for at in 1040 1552 4300; do printf garbage | dd of=$file bs=1 seek=$at conv=notrunc status=none; done; done
-        refuses 'cannot fix.*empty the data directory' quorate-log repair node-2 || { cat refusal; false; }
-        empty node-2; start 2; settle 2
+        refuses 'cannot fix.*quorate rejoin' quorate-log repair node-2 || { cat refusal; false; }
+        settle 0 1; rejoin; start 2; settle 2
     "#;
     Runbook::start(3, crate::group::SMALL).shell(HELPERS).shell(script).run();
 }
