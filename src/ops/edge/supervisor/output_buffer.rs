@@ -9,7 +9,7 @@ use crate::edge::api::views::{OutputPage, to_json};
 use crate::edge::net::secret::random_id;
 use quorate_edge::TASK_TEXT_BYTES_MAX;
 
-/// The most bytes of output that are kept.
+/// The most bytes of output that are kept. Line ends count, or empty lines would have no limit.
 const KEPT_BYTES_MAX: usize = 32 * 1024;
 /// Longer lines are cut. A line still fits into an answer if escaping doubles its size.
 const LINE_BYTES_MAX: usize = 800;
@@ -39,12 +39,12 @@ impl OutputBuffer {
     /// Appends a line of the module's output.
     pub(super) fn push(&mut self, line: &[u8]) {
         let line = cut(&String::from_utf8_lossy(line), LINE_BYTES_MAX);
-        self.bytes += line.len();
+        self.bytes += line.len() + 1;
         self.lines.push_back(line);
         while self.bytes > KEPT_BYTES_MAX
             && let Some(oldest) = self.lines.pop_front()
         {
-            self.bytes -= oldest.len();
+            self.bytes -= oldest.len() + 1;
             self.first += 1;
         }
     }
@@ -101,6 +101,15 @@ mod tests {
             }
             heard.extend(lines.iter().map(|line| line.as_str().expect("text").to_owned()));
         }
+    }
+
+    #[test]
+    fn empty_lines_count_towards_the_limit() {
+        let mut output = OutputBuffer::default();
+        for _ in 0..2 * KEPT_BYTES_MAX {
+            output.push(b"\n");
+        }
+        assert_eq!(output.lines.len(), KEPT_BYTES_MAX);
     }
 
     #[test]
