@@ -8,7 +8,7 @@ use super::format::{
 use super::{Mark, output_segment_name};
 use crate::{Disk, DurableFile};
 use quorate_base::frame::output::StreamName;
-use quorate_base::limits::STREAMS_MAX;
+use quorate_base::limits::{LOG_MAX, STREAMS_MAX};
 use quorate_base::types::GroupId;
 
 /// The valid blocks at the start of a segment.
@@ -109,6 +109,12 @@ impl Scan {
         }
         if self.names.len() + block.streams.len() > STREAMS_MAX {
             return Err((0, FormatError::Field("stream count")));
+        }
+        // The store adds up the numbers of all streams, and counts on from there.
+        let known = self.spans.iter().map(|span| span.next);
+        let numbers = known.chain(block.streams.iter().map(|(_, next)| *next));
+        if !block.streams.is_empty() && numbers.fold(0, u64::saturating_add) > LOG_MAX {
+            return Err((0, FormatError::Field("message number")));
         }
         // A stream's runs are adjacent, and each stream appears once in a block.
         let (mut runs, mut places) = (Vec::<Run<'a>>::new(), Vec::new());
