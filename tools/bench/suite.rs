@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 
 use clap::builder::PossibleValuesParser;
 use quorate::cli::failure::Failure;
+use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::config::Idle;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::agent::protocol::{Exit, Request};
@@ -22,11 +24,39 @@ use crate::children::wait_for_run;
 use crate::fleet::{Fleet, FleetArgs};
 use crate::group::{program_beside, this_program};
 use crate::host::Host;
+use crate::run_file::RUN_FILE;
 use crate::settings::{seconds, within};
 use saved::{Conditions, Machine, Measured, SUITE_FILE, Saved};
-use steps::{Part, Step};
+use steps::Step;
 
 pub(crate) const NODES: usize = 3;
+
+/// A value of `--parts`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+enum Part {
+    /// Latency and rate of commits in memory
+    Memory,
+    /// The same with the default durability
+    Disk,
+    /// Latency and rate of OUCH and FIX orders
+    Exchange,
+    /// Latency at a fixed rate, split into stages
+    Stages,
+    /// The outage when the leader is killed or stalls
+    Failover,
+}
+
+impl Part {
+    const fn of(step: Step) -> Self {
+        match step {
+            Step::MemoryLatency | Step::MemoryRate => Self::Memory,
+            Step::DiskLatency | Step::DiskRate => Self::Disk,
+            Step::Stages => Self::Stages,
+            Step::Exchange => Self::Exchange,
+            Step::Failover => Self::Failover,
+        }
+    }
+}
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
@@ -81,7 +111,7 @@ pub(crate) fn run(args: &SuiteArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     args.readme.as_deref().map(|file| with_table(file, "")).transpose()?;
     let saved = match (&args.from, &args.out) {
         (Some(path), _) => {
-            let mut saved = Saved::read(path)?;
+            let mut saved = read_saved(path)?;
             saved.runs.retain(|step, _| args.wants(*step));
             saved
         }
@@ -108,7 +138,7 @@ fn with_table(file: &Path, text: &str) -> Result<String, Failure> {
 fn measure(args: &SuiteArgs, out: &Path, stop: &AtomicBool) -> Result<Saved, Failure> {
     within("--rounds", args.rounds, 1, 1_000)?;
     let length = seconds(args.seconds)?;
-    let earlier = args.resume.then(|| Saved::read(out)).transpose()?;
+    let earlier = args.resume.then(|| read_saved(out)).transpose()?;
     if earlier.is_none() && fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_some()) {
         let why = "--out is not empty; choose another directory, or pass --resume";
         return Err(Failure::usage(why).at(out));
@@ -148,7 +178,7 @@ fn measure(args: &SuiteArgs, out: &Path, stop: &AtomicBool) -> Result<Saved, Fai
 
 impl SuiteArgs {
     fn wants(&self, step: Step) -> bool {
-        self.parts.is_empty() || self.parts.contains(&step.part())
+        self.parts.is_empty() || self.parts.contains(&Part::of(step))
     }
 
     fn program_of(&self, step: Step) -> Result<PathBuf, Failure> {
@@ -223,11 +253,28 @@ fn run_step(
     let mut command = bound_to_this_thread(&[]).map_err(Failure::host("finding this program"))?;
     command.arg(this_program()?).args(step.line(args.rounds, length).split(' '));
     command.args(["--idle", &args.idle, "--program"]).arg(args.program_of(step)?);
-    command.arg("--dir").arg(step.data_dir(&args.dir)).arg("--out").arg(dir);
+    let data_dir = if step.needs_disk() { args.dir.as_path() } else { Path::new(MEMORY_DIRECTORY) };
+    command.arg("--dir").arg(data_dir).arg("--out").arg(dir);
     command.args(args.fleet.to_words());
     command.stdout(File::create(dir.join("run.txt")).map_err(failed)?);
     wait_for_run(command.spawn().map_err(Failure::host("starting a run"))?, interrupted)?;
-    Measured::read(dir)
+    Measured::of_run(read(&dir.join(RUN_FILE))?).map_err(|error| Failure::file(dir, error))
+}
+
+/// Reads `suite.json`, or the one in this directory.
+fn read_saved(path: &Path) -> Result<Saved, Failure> {
+    let file = if path.is_dir() { path.join(SUITE_FILE) } else { path.to_owned() };
+    let saved: Saved = read(&file)?;
+    if saved.version != saved::VERSION {
+        let why = format!("version {} needs a newer quorate-bench", saved.version);
+        return Err(Failure::usage(why).at(&file));
+    }
+    Ok(saved)
+}
+
+fn read<T: DeserializeOwned>(file: &Path) -> Result<T, Failure> {
+    let bytes = fs::read(file).map_err(|error| Failure::usage(error).at(file))?;
+    serde_json::from_slice(&bytes).map_err(|error| Failure::usage(error).at(file))
 }
 
 fn save(saved: &Saved, out: &Path) -> Result<(), Failure> {

@@ -1,16 +1,11 @@
 //! `suite.json`: the hosts and the results of a suite, from which the table is written.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 
-use quorate::cli::failure::Failure;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::steps::Step;
-use crate::run_file::RUN_FILE;
 
 pub(super) const SUITE_FILE: &str = "suite.json";
 pub(super) const VERSION: u32 = 1;
@@ -58,17 +53,6 @@ pub(super) struct Measured {
 }
 
 impl Saved {
-    /// Reads the file, or the one in this directory.
-    pub(super) fn read(path: &Path) -> Result<Self, Failure> {
-        let file = if path.is_dir() { path.join(SUITE_FILE) } else { path.to_owned() };
-        let saved: Self = read(&file)?;
-        if saved.version != VERSION {
-            let why = format!("version {} needs a newer quorate-bench", saved.version);
-            return Err(Failure::usage(why).at(&file));
-        }
-        Ok(saved)
-    }
-
     /// Takes the runs of an earlier attempt, unless that measured something else.
     pub(super) fn continue_from(&mut self, earlier: Self) -> Result<(), String> {
         if earlier.conditions != self.conditions {
@@ -115,11 +99,9 @@ impl Measured {
         Self { why: vec!["the suite ended before this run did".to_owned()], result: Value::Null }
     }
 
-    /// Reads the run that a step has saved in `dir`.
-    pub(super) fn read(dir: &Path) -> Result<Self, Failure> {
-        let mut result: Map<String, Value> = read(&dir.join(RUN_FILE))?;
-        let why = serde_json::from_value(result.get("why").cloned().unwrap_or_default());
-        let why = why.map_err(|error| Failure::file(dir, error))?;
+    /// `result` is what a step has saved.
+    pub(super) fn of_run(mut result: Map<String, Value>) -> serde_json::Result<Self> {
+        let why = serde_json::from_value(result.get("why").cloned().unwrap_or_default())?;
         result.retain(|key, _| KEPT.contains(&key.as_str()));
         Ok(Self { why, result: result.into() })
     }
@@ -136,9 +118,4 @@ impl Measured {
             _ => Err("invalid"),
         }
     }
-}
-
-fn read<T: DeserializeOwned>(file: &Path) -> Result<T, Failure> {
-    let bytes = fs::read(file).map_err(|error| Failure::usage(error).at(file))?;
-    serde_json::from_slice(&bytes).map_err(|error| Failure::usage(error).at(file))
 }

@@ -1,27 +1,10 @@
 //! The runs of the suite, and the command line of each.
 
-use std::path::Path;
 use std::time::Duration;
 
-use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use serde::{Deserialize, Serialize};
 
 use crate::exchange::EXCHANGE;
-
-/// A value of `--parts`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-pub(super) enum Part {
-    /// Latency and rate of commits in memory
-    Memory,
-    /// The same with the default durability
-    Disk,
-    /// Latency and rate of OUCH and FIX orders
-    Exchange,
-    /// Latency at a fixed rate, split into stages
-    Stages,
-    /// The outage when the leader is killed or stalls
-    Failover,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -64,22 +47,8 @@ impl Step {
         }
     }
 
-    pub(super) const fn part(self) -> Part {
-        match self {
-            Self::MemoryLatency | Self::MemoryRate => Part::Memory,
-            Self::DiskLatency | Self::DiskRate => Part::Disk,
-            Self::Stages => Part::Stages,
-            Self::Exchange => Part::Exchange,
-            Self::Failover => Part::Failover,
-        }
-    }
-
     pub(super) const fn needs_disk(self) -> bool {
-        matches!(self.part(), Part::Disk | Part::Failover)
-    }
-
-    pub(super) fn data_dir(self, disk: &Path) -> &Path {
-        if self.needs_disk() { disk } else { Path::new(MEMORY_DIRECTORY) }
+        matches!(self, Self::DiskLatency | Self::DiskRate | Self::Failover)
     }
 
     /// The subcommand and its load. `length` is that of a round at the full rate.

@@ -7,8 +7,9 @@ use std::process::ExitStatus;
 
 use super::calls::Caller;
 use super::drivers::{Capability, Driver};
+use super::line::ProtocolLine;
 use super::message::{Answer, DesiredState, LastStart, ModuleSpec, SupervisorEvent};
-use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, StartError, prepared};
+use super::module::{ModuleEnvironment, Requester, Running, StartError, prepared};
 use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
 use super::repository::{PATCHED, checkout_path};

@@ -7,6 +7,7 @@ mod drivers;
 mod embedded;
 mod files;
 mod guards;
+mod line;
 mod location;
 mod message;
 mod module;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use super::gateway::{Inbound, Key, Protocol};
+use super::protocol::{Inbound, Key, Protocol};
 use crate::protocols::fix::{SOH, field, text};
 
 /// The tags of the framing, the header and `TransactTime`, which the session writes itself.

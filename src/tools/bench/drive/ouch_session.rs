@@ -2,10 +2,10 @@
 
 use std::io;
 
-use quorate_runtime::Credential;
+use quorate_host::security::credential::Credential;
 use quorate_subscription::soup::{NOT_AUTHORIZED, PAYLOAD_BYTES_MAX, Packet};
 
-use super::gateway::{Inbound, Key, Protocol};
+use super::protocol::{Inbound, Key, Protocol};
 
 const TOKEN_BYTES: usize = 14;
 /// Where a report has its token.

@@ -13,9 +13,10 @@ use quorate_runtime::{ClientConfig, Credential, UdpClient};
 
 use super::commands::{Counter, Syntax};
 use super::fix_session::FixSession;
-use super::gateway::{Gateway, Protocol};
+use super::gateway::Gateway;
 use super::generator::Generator;
 use super::ouch_session::OuchSession;
+use super::protocol::Protocol;
 use super::recording::Recording;
 use super::tally::{Pace, Tally};
 use super::{DriveArgs, SESSIONS_MAX, link};
