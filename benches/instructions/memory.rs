@@ -16,7 +16,11 @@ pub(crate) struct Memory {
 impl Memory {
     /// A fresh segment of the default size.
     pub(crate) fn new() -> Self {
-        let payload = vec![0; SEGMENT_BYTES_DEFAULT as usize];
+        Self::of_size(SEGMENT_BYTES_DEFAULT)
+    }
+
+    pub(crate) fn of_size(bytes: u64) -> Self {
+        let payload = vec![0; bytes as usize];
         Self { header: vec![0; SEGMENT_HEADER_BYTES], payload }
     }
 }

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use quorate::runtime::config::{ConfigBuilder, KEYS, read_members, settings_toml};
+use quorate_host::config::{ConfigBuilder, KEYS, read_members, settings_toml};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = core::str::from_utf8(bytes) else { return };
@@ -23,7 +23,10 @@ fuzz_target!(|bytes: &[u8]| {
             }
         }
     }
-    if let Ok(members) = read_members(path, text) {
+    // Building a CSV parser takes longer than all the rest, so TOML is not tried as a list.
+    if !text.contains('=')
+        && let Ok(members) = read_members(path, text)
+    {
         assert!(!members.is_empty() && members.iter().all(|member| member.port < u16::MAX));
     }
     // The first byte chooses the key, the rest is its value.

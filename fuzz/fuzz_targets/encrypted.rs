@@ -4,9 +4,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use quorate::io::net::cipher::{Cipher, Port};
 use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::types::{GroupId, Nanos};
+use quorate_io::net::cipher::{Cipher, Port};
 
 fn cipher(secret: u8) -> Cipher {
     let mut keys = Keyring::default();

@@ -42,7 +42,16 @@ static VENUE_DICTIONARY: LazyLock<Dictionary> = LazyLock::new(|| {
 
 const PASSWORD: &str = "sesame";
 
-fuzz_target!(|bytes: &[u8]| {
+fuzz_target!(init: prepare(), |bytes: &[u8]| check(bytes));
+
+/// Derives the schemas and reads the dictionaries. Inside the first input, that would add thousands of
+/// features that never recur, and the fuzzer's bookkeeping for each input grows with such rare features.
+fn prepare() {
+    accept(&[b""]);
+    dial(&[b""]);
+}
+
+fn check(bytes: &[u8]) {
     let _ = str::from_utf8(bytes).map(Dictionary::parse);
     assert!(message_text(bytes).is_none_or(|text| !text.contains(char::is_control)));
     let mut rest = bytes;
@@ -54,7 +63,7 @@ fuzz_target!(|bytes: &[u8]| {
     let texts: Vec<_> = bytes.split(|&byte| byte == b'\n').collect();
     texts.iter().copied().for_each(check_mask);
     if bytes.starts_with(b"#d") { dial(&texts) } else { accept(&texts) }
-});
+}
 
 fn accept(texts: &[&[u8]]) {
     let mut line = Line::<Exchange>::new(OPERATOR);

@@ -1,15 +1,23 @@
 //! Decodes arbitrary bytes as location records. An accepted record must encode to the same bytes, and a table
-//! must be the same after it is sent to a reader or restored from its image.
+//! must be the same after it is sent to a reader or restored from its image. After an `m`, the bytes are
+//! also the lines of a module and its supervisor.
 
 #![no_main]
 
+#[path = "../support/supervisor.rs"]
+mod supervisor;
+
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::locations::Record;
-use quorate::runtime::record_json;
 use quorate::session::Locations;
 use quorate::types::{Sequence, Timestamp};
+use quorate_ops::edge::api::views::record_json;
+use supervisor::edge;
 
 fuzz_target!(|bytes: &[u8]| {
+    if let [b'm', lines @ ..] = bytes {
+        supervisor::check_lines(lines);
+    }
     if let Ok(record) = Record::read(bytes) {
         assert_eq!(record.payload(), bytes);
         assert!(record_json(&record).is_object());

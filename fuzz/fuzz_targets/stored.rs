@@ -1,11 +1,13 @@
 //! Any bytes as what a node stores. The first byte chooses log entries, a state image, records of
-//! slow batches, or small files. Checksums are repaired, so that inputs get past them.
+//! slow batches and holds, small files, the manifest of a backup, or a typed command.
+//! Checksums are repaired, so that inputs get past them.
 
 #![no_main]
 
 #[path = "../support/replica.rs"]
 mod replica;
 
+use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::io;
 
@@ -15,18 +17,19 @@ use quorate::frame::crc::crc32c;
 use quorate::frame::held_calls::Decision;
 use quorate::frame::history::{HistoryFacts, Plan};
 use quorate::frame::names::NameChange;
+use quorate::journal::backup::Manifest;
 use quorate::journal::state::description::Description;
 use quorate::journal::state::history_notes::{
     read_discarded, read_wait, store_discarded, store_wait,
 };
 use quorate::journal::state::start_notes::StartNotes;
 use quorate::journal::storage::memory_disk::MemoryDisk;
-use quorate::runtime::SlowRecord;
 use quorate::service::image::ImageError;
 use quorate::service::{Context, Fingerprint, StreamName};
 use quorate::session::{read_locations, read_schema};
 use quorate::typed::prelude::*;
 use quorate::types::{Leadership, Position};
+use quorate_ops::telemetry::slow_files::SlowRecord;
 use replica::Replica;
 use zerocopy::IntoBytes;
 
@@ -47,6 +50,8 @@ fuzz_target!(|input: &[u8]| {
         [b'i', image @ ..] => check_image(image.to_vec()),
         [b's', records @ ..] => check_slow_records(records.to_vec()),
         [b'f', text @ ..] => check_small_files(text),
+        [b'm', text @ ..] => check_manifest(text),
+        [b'c', command @ ..] => check_command(command),
         _ => {}
     }
 });
@@ -181,4 +186,28 @@ fn check_small_files(text: &[u8]) {
         assert_eq!(stored.map(|it| it.theirs), wait.map(|it| it.theirs));
         assert_eq!(store_and_read(stored), stored);
     }
+}
+
+fn check_manifest(text: &[u8]) {
+    let _ = Manifest::decode(text);
+    let last_line = format!("crc {:08x}\n", crc32c(0, text));
+    if let Ok(manifest) = Manifest::decode(&[text, last_line.as_bytes()].concat()) {
+        assert_eq!(Manifest::decode(manifest.encode().as_bytes()).ok(), Some(manifest));
+    }
+}
+
+#[derive(Serialize, Deserialize, PartialEq, Debug)]
+enum Item {
+    Unit,
+    Optional(Option<char>),
+    Unsigned(u8, u16, u32, u64, u128),
+    Signed((i8, i16, i32, i64, i128)),
+    Fields { text: String, flags: BTreeMap<u16, bool> },
+}
+
+/// Earlier releases decoded logged commands with postcard, so both must accept exactly the same bytes.
+fn check_command(bytes: &[u8]) {
+    let read = postcard::take_from_bytes::<Vec<Item>>(bytes).ok();
+    let expected = read.and_then(|(items, rest)| rest.is_empty().then_some(items));
+    assert_eq!(quorate::typed::Message::decode(bytes), expected);
 }

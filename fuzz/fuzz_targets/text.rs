@@ -1,15 +1,16 @@
 //! Arbitrary bytes as a text file: nothing panics, limits hold, and errors are short and printable.
+//! The first byte chooses orders, queries, members or admin requests, because each CSV parser is slow to build.
 #![no_main]
 
 use std::io::{self, Read};
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::config::{read_members, write_members};
 use quorate::service::built_in::book::command::Command;
 use quorate::service::built_in::book::file::{OrderFile, Row};
 use quorate::text::{Lines, escape, read_to_string_lossy};
+use quorate_host::config::{read_members, write_members};
+use quorate_ops::admin::protocol::Request;
 
 const LINE_BYTES_MAX: usize = 512;
 
@@ -22,7 +23,8 @@ impl Read for Trickle<'_> {
     }
 }
 
-fuzz_target!(|data: &[u8]| {
+fuzz_target!(|input: &[u8]| {
+    let Some((kind, data)) = input.split_first() else { return };
     let opaque = all(Lines::opaque(data, LINE_BYTES_MAX));
     assert_eq!(opaque, all(Lines::opaque(Trickle(data), LINE_BYTES_MAX)));
     let lines = all(Lines::text(data, LINE_BYTES_MAX));
@@ -30,23 +32,35 @@ fuzz_target!(|data: &[u8]| {
     if !data.iter().take(3).any(|byte| *byte == b'\n') {
         assert_eq!(lines, all(Lines::text(Trickle(data), LINE_BYTES_MAX)));
     }
-    let (mut orders, mut queries) = (OrderFile::new(true), OrderFile::new(false));
-    for (number, line) in (1..).zip(&lines) {
+    let text = read_to_string_lossy(data, 4096).unwrap_or_default();
+    match kind {
+        b'o' => check_orders(&lines),
+        b'q' => check_queries(&lines),
+        b'm' => check_members(&text),
+        _ => text.lines().for_each(check_admin_request),
+    }
+});
+
+fn check_orders(lines: &[Vec<u8>]) {
+    let mut orders = OrderFile::new(true);
+    for (number, line) in (1..).zip(lines) {
         let mut command = Vec::new();
         match orders.command(number, line, &mut command) {
             Ok(Row::Request) => assert!(Command::parse(&command).is_ok()),
             Ok(_) => assert!(command.is_empty()),
             Err(error) => check_message(&error.to_string(), &format!("line {number}")),
         }
+    }
+}
+
+fn check_queries(lines: &[Vec<u8>]) {
+    let mut queries = OrderFile::new(false);
+    for (number, line) in (1..).zip(lines) {
         if let Err(error) = queries.query(number, line, &mut Vec::new()) {
             check_message(&error.to_string(), &format!("line {number}"));
         }
     }
-    if let Ok(text) = read_to_string_lossy(data, 4096) {
-        check_members(&text);
-        text.lines().for_each(check_admin_request);
-    }
-});
+}
 
 /// The lines up to the end or the first error.
 fn all(mut lines: Lines<impl Read>) -> Vec<Vec<u8>> {
@@ -63,7 +77,7 @@ fn check_members(text: &str) {
         let members = read_members(Path::new("list"), text)?;
         Ok(write_members(members.iter().map(|it| (it.host.as_str(), it.port, it.observer))))
     };
-    let written: Result<_, quorate::runtime::config::ConfigErrors> = read(text);
+    let written: Result<_, quorate_host::config::ConfigErrors> = read(text);
     match written {
         Ok(written) => assert_eq!(read(&written).as_ref(), Ok(&written)),
         Err(error) => check_message(&error.to_string(), "list"),

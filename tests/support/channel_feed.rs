@@ -12,7 +12,6 @@ use std::net::SocketAddr;
 use quorate::client::{Client, ClientSettings, Gateway, SessionEvent, SessionOptions};
 use quorate::frame::expiry::Expiry;
 use quorate::frame::{Predecessor, check_frame};
-use quorate::limits::SEGMENT_BYTES_DEFAULT;
 use quorate::node::{CoreParts, test_settings};
 use quorate::replica::{CoreSettings, Now};
 use quorate::service::Echo;
@@ -26,6 +25,8 @@ use crate::memory_network::{Port, endpoint};
 const GROUP: GroupId = GroupId(3);
 /// The offsets of changes are taken modulo this.
 const OFFSETS: usize = 4096;
+/// Clearing a segment of the default size would take longer than the rest of an input.
+const SEGMENT_BYTES: u64 = 256 * 1024;
 
 fn address(end: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], end + 1))
@@ -54,6 +55,8 @@ fn settings() -> CoreSettings {
         session_reply_bytes: 1024,
     };
     CoreSettings {
+        segment_bytes: SEGMENT_BYTES,
+        window_bytes: SEGMENT_BYTES / 2,
         command_bytes_max: 64,
         hash_interval: 4,
         in_flight_max: 8,
@@ -77,7 +80,7 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 3] {
         ports.push(port);
         network
     };
-    let segment = Some(memory::Memory::new());
+    let segment = Some(memory::Memory::of_size(SEGMENT_BYTES));
     let mut node: CoreParts<_, _, _> = CoreParts::empty(settings(), Echo::new(), end(), segment);
     node.bootstrap(NodeId(0), NodeId(0));
     let client_settings = |seed| ClientSettings::new(GROUP, vec![address(0)], seed);
@@ -112,7 +115,7 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 3] {
     let mut before = Predecessor::genesis(GROUP);
     for (_, header, payload) in node.core.log().frames(Position(0), Position(u64::MAX)) {
         let frame = [header.as_bytes(), payload, &[0; 32]].concat();
-        check_frame(before, SEGMENT_BYTES_DEFAULT, header.length(), &frame).expect("a valid frame");
+        check_frame(before, SEGMENT_BYTES, header.length(), &frame).expect("a valid frame");
         before = before.after(&header);
         expired += Expiry::in_frame(&header, payload).map_or(0, |it| it.commands().count());
     }
