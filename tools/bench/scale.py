@@ -168,7 +168,6 @@ def measure(cluster: Cluster, first: int, size: int, empty_bytes: int) -> dict[s
     # These replay the load. The measured one replays only the last account.
     cluster.snapshot_all(cluster.nodes)
     cluster.open_accounts([size - 1])
-    state_bytes = cluster.memory(MEASURED) - empty_bytes
     before_s, _ = cluster.thread(MEASURED, "quorate-snap")
     snapshot_s, peak_bytes = cluster.snapshot(MEASURED)
     snapshot_cpu_s = cluster.thread(MEASURED, "quorate-snap")[0] - before_s
@@ -180,6 +179,8 @@ def measure(cluster: Cluster, first: int, size: int, empty_bytes: int) -> dict[s
     cluster.start(MEASURED)
     cluster.wait_until_synced(MEASURED)
     restart_s, (restart_cpu_s, _) = time.monotonic() - began, cluster.thread(MEASURED, "")
+    # A node keeps the memory that a snapshot has freed, so only a fresh process shows the state alone.
+    state_bytes = cluster.memory(MEASURED) - empty_bytes
 
     began = time.monotonic()
     cluster.report(size)
@@ -203,7 +204,6 @@ def benchmark(cluster: Cluster, sizes: list[int]) -> int:
     """Returns the number of elections."""
     cluster.create()
     cluster.open_accounts([0])
-    cluster.snapshot(MEASURED)  # this also releases the memory that the start has freed
     term, empty_bytes, columns = cluster.term(), cluster.memory(MEASURED), []
     for first, size in pairwise([1, *sizes]):
         columns.append(measure(cluster, first, size, empty_bytes))
