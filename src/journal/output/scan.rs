@@ -18,6 +18,8 @@ pub(super) struct Scan {
     pub(super) blocks: Vec<(BlockInfo, u64)>,
     pub(super) names: Vec<StreamName>,
     pub(super) spans: Vec<Span>,
+    /// The sum of the numbers with which the streams start.
+    first_numbers: u64,
     /// Why the scan ended before the end of the file, and at which offset.
     pub(super) damage: Option<(u64, io::Error)>,
 }
@@ -111,9 +113,9 @@ impl Scan {
             return Err((0, FormatError::Field("stream count")));
         }
         // The store adds up the numbers of all streams, and counts on from there.
-        let known = self.spans.iter().map(|span| span.next);
-        let numbers = known.chain(block.streams.iter().map(|(_, next)| *next));
-        if !block.streams.is_empty() && numbers.fold(0, u64::saturating_add) > LOG_MAX {
+        let numbers = block.streams.iter().map(|(_, next)| *next);
+        let first_numbers = numbers.fold(self.first_numbers, u64::saturating_add);
+        if first_numbers > LOG_MAX {
             return Err((0, FormatError::Field("message number")));
         }
         // A stream's runs are adjacent, and each stream appears once in a block.
@@ -135,6 +137,7 @@ impl Scan {
             places.push(RunAt { first: run.first, count: run.count, offset, length });
             runs.push(run);
         }
+        self.first_numbers = first_numbers;
         for &(name, next) in &block.streams {
             self.names.push(name);
             self.spans.push(Span { next, runs: Vec::new() });

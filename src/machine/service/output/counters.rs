@@ -133,13 +133,16 @@ impl Counters {
     pub(super) fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
         let [count] = read_words(reader)?;
         require(count <= STREAMS_MAX as u64, "stream count", count)?;
+        // The output store adds up the numbers of all streams, so the limit is on their sum.
+        let mut room = LOG_MAX;
         for index in 0..count {
             let mut name = [0; NAME_BYTES];
             reader.read_exact(&mut name)?;
             let name = StreamName::from_bytes(name).filter(|name| self.find(*name).is_none());
             let name = name.ok_or(ImageError::Field { name: "name of stream", found: index })?;
             let [last] = read_words(reader)?;
-            require((1..LOG_MAX).contains(&last), "message number", last)?;
+            require((1..room).contains(&last), "message number", last)?;
+            room -= last;
             self.select(name).expect("the count was checked");
             self.add(last);
         }

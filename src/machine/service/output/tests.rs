@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use quorate_base::limits::GENERATIONS_KEPT;
+use quorate_base::limits::{GENERATIONS_KEPT, LOG_MAX};
 
 const TRADES: StreamName = StreamName::public("trades");
 
@@ -76,6 +76,18 @@ fn a_full_stream_table_refuses_only_new_streams() {
     assert_eq!(restored.state_hash(), output.state_hash());
     assert_eq!([TRADES, private(0), private(1)].map(|name| restored.last(name)), [0, 1, 2]);
     assert!((2..STREAMS_MAX).all(|number| restored.last(private(number)) == 1));
+}
+
+#[test]
+fn image_whose_message_numbers_add_up_to_too_much_is_refused() {
+    for (last, fits) in [(LOG_MAX / 2 - 1, true), (LOG_MAX / 2, false)] {
+        let mut bytes = 2_u64.to_le_bytes().to_vec();
+        for number in 0..2 {
+            bytes.extend(private(number).to_bytes());
+            bytes.extend(last.to_le_bytes());
+        }
+        assert_eq!(Counters::new().restore(&mut &bytes[..]).is_ok(), fits, "{last}");
+    }
 }
 
 #[test]
