@@ -246,7 +246,8 @@ fn erase_level_5(world: &World, client: u16) {
     for (_, _, from, to, bytes) in &mut world.wire.borrow_mut().flying {
         let (header, body) = DatagramHeader::mut_from_prefix(bytes).unwrap();
         if *from == address(client) && header.kind == DatagramKind::Hello as u8 {
-            (header.position, header.commit) = (0.into(), 0.into());
+            header.position = 0.into();
+            header.commit = 0.into();
         }
         let is_refusal = header.kind == DatagramKind::Refuse as u8 && header.flags & FLAG_LANE == 0;
         if *to == address(client) && is_refusal {
