@@ -265,6 +265,12 @@ pub enum Mutant {
     ActivityDecides,
     /// A leader reports a resent command as expired although it is in the log.
     ExpireResent,
+    /// A raised limit copies the session table through its image, which needs every reply's bytes.
+    GrowThroughImage,
+    /// A leader reads the channel of a waiting session without asking whether it is still open.
+    ServeClosedChannel,
+    /// A leader charges every session the service's mean cost, instead of its own.
+    ChargeMeanCost,
 }
 
 impl Mutant {
@@ -429,14 +435,14 @@ const ELECTED_WRONGLY: &[&str] = &[
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Mutants {
     #[cfg(any(test, feature = "sim"))]
-    planted: u128,
+    planted: [u64; 4],
 }
 
 impl Mutants {
     /// The empty set.
     pub const NONE: Self = Self {
         #[cfg(any(test, feature = "sim"))]
-        planted: 0,
+        planted: [0; 4],
     };
 
     /// Whether invariants are asserted. They are not while a bug is planted, because the checkers of
@@ -459,8 +465,9 @@ impl Mutants {
     /// Returns this set with `mutant` added.
     #[cfg(any(test, feature = "sim"))]
     #[must_use]
-    pub const fn with(self, mutant: Mutant) -> Self {
-        Self { planted: self.planted | 1 << mutant as u128 }
+    pub const fn with(mut self, mutant: Mutant) -> Self {
+        self.planted[mutant as usize / 64] |= 1 << (mutant as usize % 64);
+        self
     }
 
     /// Whether `mutant` is planted.
@@ -468,7 +475,7 @@ impl Mutants {
     #[must_use]
     #[inline(always)]
     pub const fn has(self, mutant: Mutant) -> bool {
-        self.planted >> mutant as u128 & 1 == 1
+        self.planted[mutant as usize / 64] >> (mutant as usize % 64) & 1 == 1
     }
 
     /// Always false: this build cannot plant bugs.

@@ -274,14 +274,18 @@ impl Arena {
     }
     /// As [`Arena::keep_written`], for a reply from elsewhere, such as a snapshot.
     pub(super) fn keep(&mut self, kept: &mut Kept, command: u64, bytes: &[u8]) -> u64 {
+        self.store_copy(kept, bytes);
+        kept.digest = self.digest(kept, command, bytes);
+        kept.digest
+    }
+    /// Stores the bytes of a reply from elsewhere, and leaves its digest as it is.
+    pub(super) fn store_copy(&mut self, kept: &mut Kept, bytes: &[u8]) {
         if let Some(short) = kept.short.get_mut(..bytes.len()) {
             short.copy_from_slice(bytes);
         } else {
             self.long_replies = self.long_replies.wrapping_add(1);
             kept.store_in(&mut self.store, bytes);
         }
-        kept.digest = self.digest(kept, command, bytes);
-        kept.digest
     }
     /// The digest of a stored reply, of which `bytes` is a copy.
     #[inline(always)]

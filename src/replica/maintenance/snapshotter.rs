@@ -30,6 +30,7 @@ use super::replay::{Place, ReplayLog, Watch};
 use quorate_base::frame::levels::Capability;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::link::Shared;
+use quorate_base::mutants::Mutants;
 use quorate_base::types::{GroupId, Nanos, Position};
 use quorate_journal::Disk;
 use quorate_journal::output::OutputFloor;
@@ -130,6 +131,7 @@ pub struct Snapshotter<D, S> {
     output: OutputFloor,
     rebuilds: Rebuilds<S>,
     progress: Arc<Progress>,
+    mutants: Mutants,
 }
 
 /// A snapshot in progress: `state` is being replayed from `at` to `goal`.
@@ -179,6 +181,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             output: OutputFloor::default(),
             rebuilds: Rebuilds::default(),
             progress: Arc::default(),
+            mutants: Mutants::NONE,
         })
     }
 
@@ -202,6 +205,12 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     #[doc(hidden)]
     pub const fn keep_history(&mut self, keeps: bool) {
         self.keeps_history = keeps;
+    }
+
+    /// Plants bugs in the states that replay the log.
+    #[doc(hidden)]
+    pub const fn plant(&mut self, mutants: Mutants) {
+        self.mutants = mutants;
     }
 
     /// How far the log has been replayed: the position of the snapshot in progress, or else of the newest one.
@@ -348,6 +357,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// Gives a restored state the results that it must reproduce, and the entries to skip.
     fn prepare(&self, state: &mut State<S>) {
         state.expect(&self.expected);
+        state.plant(self.mutants);
         if let Some(skipped) = &self.skipped {
             state.skipped_mut().clone_from(&skipped.lock().unwrap_or_else(PoisonError::into_inner));
         }
@@ -382,7 +392,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
                 self.work = Some(work);
                 return done;
             }
-            // A new feature level or limit computes digests from the stored bytes, so an omitted reply
+            // A new feature level computes digests from the stored bytes, so an omitted reply
             // may be what made the results differ from the recorded ones.
             self.repeats = !work.confirmations.is_empty();
             self.service = Some(work.state.into_service());

@@ -67,6 +67,10 @@ impl Worker {
         let mut snapshotter = snapshotter.ok()?;
         let mut retainer = Retainer::new(disk, shared, settings, None);
         snapshotter.follow_core(Arc::clone(skipped));
+        // The other planted bugs show as a difference between a core and this replay.
+        if plan.mutants().has(quorate_base::mutants::Mutant::GrowThroughImage) {
+            snapshotter.plant(plan.mutants());
+        }
         snapshotter.wait_for(output.clone());
         retainer.wait_for(output.clone());
         Some(Self {

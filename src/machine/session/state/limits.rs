@@ -273,6 +273,9 @@ impl<S: Service> State<S> {
             self.effects.get_mut().outbox.raise_room(value as usize);
         } else if let Some(room) = field(&mut sessions, id) {
             *room = (*room).max(value as usize);
+            if self.mutants.has(Mutant::GrowThroughImage) && sessions != self.sessions.room() {
+                self.sessions.copy_through_image();
+            }
             self.sessions.grow(sessions);
         } else {
             self.limits.command_room = self.limits.command_room.max(value);

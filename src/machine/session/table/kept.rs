@@ -189,6 +189,14 @@ impl<'a> Recorder<'a> {
         let kept = self.describe(sequence, 0, answer, bytes.len());
         self.digests = self.digests.wrapping_add(self.arena.keep(kept, command.0, bytes));
     }
+    /// Keeps a reply of another table, with its digests. `bytes` is a copy of it.
+    pub(super) fn push_copy(&mut self, original: &Kept, bytes: &[u8]) {
+        let kept = self.places.next().expect("the recorder is not full");
+        *kept = *original;
+        self.spare_chunks -= kept.chunks();
+        self.arena.store_copy(kept, bytes);
+        self.digests = self.digests.wrapping_add(kept.digest);
+    }
 
     #[inline(always)]
     fn describe(

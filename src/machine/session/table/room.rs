@@ -1,6 +1,6 @@
 //! The table's memory, which may exceed its limits, and how much of the limits is in use.
 
-use super::{SessionLimits, Sessions};
+use super::{SessionInfo, SessionLimits, Sessions, Slot};
 use quorate_base::limits::REPLY_CHUNK_BYTES;
 
 /// The slots that one call of [`Sessions::measure`] looks at.
@@ -31,18 +31,47 @@ impl Sessions {
         larger.use_level(self.store.arena.level, &mut []);
         larger.add_reply_ring(self.store.arena.ring.reply_bytes_max());
         larger.set_limits(self.limits);
-        let mut image = Vec::new();
-        let copied = self.snapshot(&mut image).and_then(|()| {
-            self.snapshot_takeovers(&mut image)?;
-            self.snapshot_orders(&mut image)?;
-            let mut reader = image.as_slice();
-            larger.restore(&mut reader)?;
-            larger.restore_takeovers(&mut reader)?;
-            larger.restore_orders(&mut reader)
-        });
-        copied.expect("a table restores what it has written");
+        let mut bytes = Vec::new();
+        let mut index = self.oldest;
+        while let Some(slot) = self.slots.get(index as usize) {
+            larger.adopt(self, slot, &mut bytes);
+            index = slot.newer;
+        }
         larger.store.all_digests = self.store.all_digests;
+        core::mem::swap(&mut larger.last_holders, &mut self.last_holders);
         *self = larger;
+    }
+
+    /// Copies a session from a table with the same limits. Its replies keep their digests, because an
+    /// [omitted](Sessions::omit_replies) one has no bytes to compute that from.
+    fn adopt(&mut self, from: &Self, slot: &Slot, bytes: &mut Vec<u8>) {
+        let info = slot.info;
+        let table = from.table_of(slot.index);
+        let inserted = self.insert(SessionInfo { last: info.forgotten_through, ..info });
+        inserted.expect("both tables have the same limits");
+        let mut open = self.edit_slot(self.newest as usize);
+        for command in info.forgotten_through.0 + 1..=info.last.0 {
+            let kept = &from.store.pages.starting_at(table, command)[0];
+            bytes.resize(kept.length as usize, 0);
+            from.copy_reply(kept, bytes);
+            open.record(1, info.active, |replies| replies.push_copy(kept, bytes));
+        }
+        for command in slot.undigested_through() + 1..=info.last.0 {
+            open.set_command_digest(command, from.store.command_digest(slot, table, command));
+        }
+        open.slot.digests_after = slot.digests_after;
+        open.slot.omitted_through = slot.omitted_through;
+        if let Some(holder) = slot.holder {
+            self.set_holder(info.id, holder);
+        }
+        self.set_order(info.id, slot.order);
+    }
+
+    /// Planted bug: copies the table through its image, which needs the bytes of every reply.
+    pub(in crate::session) fn copy_through_image(&self) {
+        let mut image = Vec::new();
+        let copied = self.snapshot(&mut image).and_then(|()| self.clone().restore(&mut &image[..]));
+        copied.expect("a table restores what it has written");
     }
 
     /// Changes the limits within the room. Only an empty table may get lower ones.

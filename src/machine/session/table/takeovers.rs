@@ -56,7 +56,7 @@ impl LastHolders {
 
 impl Slot {
     /// The last command whose digest is not known.
-    fn undigested_through(&self) -> u64 {
+    pub(super) fn undigested_through(&self) -> u64 {
         self.digests_after.max(self.info.forgotten_through.0.saturating_sub(HISTORY_COMMANDS))
     }
 

@@ -90,6 +90,31 @@ fn session_limits_rise_at_their_entry_whatever_the_room() {
 }
 
 #[test]
+fn session_limits_rise_while_a_replay_omits_replies() {
+    let mut logs = [(); 2].map(|()| at_level(LEVEL_6, Echo::new(), SMALL));
+    let mut hashes = Vec::new();
+    for (log, omitted) in logs.iter_mut().zip([0, 2]) {
+        let who = opened(log.open(1));
+        log.state.sessions_mut().omit_replies(who, ClientSequence(omitted));
+        answer(log, who, &[1; 100]);
+        answer(log, who, &[2; 100]);
+        for (name, value) in [
+            ("sessions_max", 9),
+            ("reply_bytes_total", 1000 * 64),
+            ("session_reply_bytes", 500 * 64),
+            ("session_in_flight_max", 256),
+        ] {
+            raise(log, name, value);
+            hashes.push(log.state.state_hash());
+        }
+        // This releases the omitted replies.
+        log.command(who, 3, 2, &[3; 100]);
+    }
+    assert_eq!(hashes[..4], hashes[4..]);
+    assert_same(&logs);
+}
+
+#[test]
 fn book_limits_rise_at_their_entry_whatever_the_room() {
     let mut logs = replicas(&Book::new(BOOK), SessionLimits::default());
     for log in &mut logs {
