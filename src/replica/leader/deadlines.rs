@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * No command is appended with a timestamp after its deadline.
+//! * No command is appended after its deadline, by the leader's own clock. Cluster time will not do,
+//!   because it stays ahead after a wrong clock has been corrected.
 //! * A command that is in the log does not expire, however late it is resent.
 //! * A client hears of an expiry only from the committed record. Until then, an earlier leader's copy
 //!   of the command could still commit.
@@ -65,7 +66,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn is_next_late(&self, now: Now, ingress: &Ingress) -> bool {
         let applied = self.state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
         let next = ClientSequence(ingress.appended.0.max(applied) + 1);
-        ingress.deadline.is_missed(next, self.cluster_time(now))
+        ingress.deadline.is_missed(next, now.time)
     }
 
     /// Records the expiry of up to `room` commands of the request at the front of a channel, from the
@@ -127,7 +128,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let ingress = &self.clients.ingress[channel.0 as usize];
         if ingress.answered.is_none()
             && command <= ingress.appended
-            && ingress.deadline.is_missed(command, self.cluster_time(now))
+            && ingress.deadline.is_missed(command, now.time)
         {
             let mut header = AnswerHeader::new(AnswerKind::Rejected, command, Sequence(0));
             header.code = Rejection::EXPIRED.0.into();

@@ -27,7 +27,7 @@ pub(crate) struct Allowance {
     /// The most unapplied commands of one session.
     pipeline_depth: u64,
     command_bytes_max: usize,
-    /// The run's timestamp.
+    /// The leader's clock, which checks deadlines.
     time: Timestamp,
 }
 
@@ -83,7 +83,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             commands,
             pipeline_depth: self.pipeline_depth(),
             command_bytes_max: self.settings.command_bytes_max,
-            time: self.cluster_time(now),
+            time: now.time,
         })
     }
 

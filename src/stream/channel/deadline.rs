@@ -12,7 +12,8 @@ use quorate_base::types::{ClientSequence, Timestamp};
 /// [`RequestHeader::kind`] of the message.
 pub const REQUEST_DEADLINE: u8 = 10;
 
-/// The latest timestamp with which some consecutive commands may enter the log. The default covers none.
+/// The latest time, on the leader's clock, at which some consecutive commands may enter the log. The
+/// default covers none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Deadline {
     pub time: Timestamp,

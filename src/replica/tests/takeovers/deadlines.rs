@@ -85,6 +85,20 @@ fn after_a_failover_a_logged_command_is_applied_and_a_lost_one_expires() {
 }
 
 #[test]
+fn deadlines_work_again_once_a_clock_that_was_ahead_is_right() {
+    for (mut rig, _) in rigs(LEVEL_8, Faults::default()) {
+        for (ahead_ns, outcome) in [(3600 * Nanos::SECOND, EXPIRED), (0, Outcome::Applied)] {
+            rig.world.nodes[0].wall_ahead_ns = ahead_ns;
+            let deadline = Some(Timestamp(rig.world.now.0 + Nanos::SECOND));
+            rig.users[0].send_before(&[b"order"], deadline).unwrap();
+            assert_eq!(rig.outcomes(0, 1), [outcome]);
+        }
+        rig.users[0].send_before(&[b"late"], PAST).unwrap();
+        assert_eq!(rig.outcomes(0, 1), [EXPIRED]);
+    }
+}
+
+#[test]
 fn expiry_is_final_for_later_clients_of_the_session() {
     for (mut rig, route) in rigs(LEVEL_8, Faults::default()) {
         let ticket = rig.users[0].ticket();
