@@ -7,7 +7,9 @@
 //!
 //! Where a batch ends changes no state, so the clock need not agree between nodes.
 
-use core::cell::Cell;
+use core::cell::{Cell, Ref, RefCell};
+
+use arrayvec::ArrayVec;
 
 use crate::core::Core;
 use quorate_base::types::{Nanos, Sequence};
@@ -23,6 +25,10 @@ const BATCH_NS: u64 = 200 * Nanos::MICROSECOND;
 const STEP_NS: u64 = 25 * Nanos::MICROSECOND;
 /// A step has at most this many times the entries of the step before it.
 const STEP_GROWTH: u64 = 8;
+/// A step that takes no longer than this is quick.
+const QUICK_NS: u64 = STEP_NS / STEP_GROWTH;
+/// Room for the steps of a batch that are not quick, and for its last one.
+type SlowSteps = ArrayVec<Step, { (BATCH_NS / QUICK_NS) as usize + 1 }>;
 
 /// Consecutive entries that were applied between two readings of the clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -37,16 +43,29 @@ pub struct Step {
 
 /// What lasts from one batch to the next.
 #[derive(Debug)]
-pub(super) struct Timing {
+pub(crate) struct Timing {
     clock: fn() -> Nanos,
     growth: u64,
+    /// The growth that [`Core::time_batches`] has chosen.
+    chosen_growth: u64,
     slowest: Step,
 }
 
 impl Default for Timing {
     /// The clock stands still, so batches end by count alone.
     fn default() -> Self {
-        Self { clock: || Nanos(0), growth: STEP_GROWTH, slowest: Step::default() }
+        Self::new(|| Nanos(0), STEP_GROWTH)
+    }
+}
+
+impl Timing {
+    fn new(clock: fn() -> Nanos, growth: u64) -> Self {
+        Self { clock, growth, chosen_growth: growth, slowest: Step::default() }
+    }
+
+    /// Makes every step one entry, or returns to the chosen steps.
+    pub(crate) fn time_each_entry(&mut self, each_entry: bool) {
+        self.growth = if each_entry { 1 } else { self.chosen_growth };
     }
 }
 
@@ -61,6 +80,7 @@ pub(super) struct Batch {
     /// The last entry of the current step. It is the entry before it once the time is over.
     look_at: Cell<Sequence>,
     slowest: Cell<Step>,
+    slow_steps: RefCell<SlowSteps>,
 }
 
 impl Batch {
@@ -74,6 +94,7 @@ impl Batch {
             looked: Cell::new((now, applied)),
             look_at: Cell::new(applied.next()),
             slowest: Cell::default(),
+            slow_steps: RefCell::new(SlowSteps::new_const()),
         }
     }
 
@@ -121,9 +142,16 @@ impl Batch {
         (ns > STEP_NS).then_some(ns)
     }
 
+    /// The steps that were not quick, in order.
+    pub(super) fn slow_steps(&self) -> Ref<'_, SlowSteps> {
+        self.slow_steps.borrow()
+    }
+
     /// Returns the number of entries of the next step.
     #[cold]
     fn after_slow(&self, step: Step, now: Nanos) -> u64 {
+        // Only a clock that goes backwards can fill the list.
+        let _ = self.slow_steps.borrow_mut().try_push(step);
         if step.ns > self.slowest.get().ns {
             self.slowest.set(step);
         }
@@ -139,7 +167,7 @@ impl Pace for Batch {
         // Nothing here can overflow, and checks would add a third to the cost.
         let ns = now.0.wrapping_sub(began.0);
         let mut entries = applied.0.wrapping_sub(before.0).wrapping_mul(self.growth);
-        if ns > STEP_NS / STEP_GROWTH || now.0 >= self.ends_at {
+        if ns > QUICK_NS || now.0 >= self.ends_at {
             let step = Step { first: before.next(), last: applied, ns };
             entries = entries.min(self.after_slow(step, now));
         }
@@ -153,7 +181,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// is one entry.
     pub fn time_batches(&mut self, clock: fn() -> Nanos, each_entry: bool) {
         let growth = if each_entry { 1 } else { STEP_GROWTH };
-        self.applier.timing = Timing { clock, growth, slowest: Step::default() };
+        self.applier.timing = Timing::new(clock, growth);
     }
 
     /// The slowest step since the last call. Its time is 0 if none took more than a few microseconds.

@@ -49,7 +49,7 @@ pub(super) struct Applier {
     rested_in_vain_ns: u64,
     checkpoints: Option<Checkpoints>,
     hash_reports: HashReports,
-    timing: Timing,
+    pub(super) timing: Timing,
     /// The newest applied record of expired commands.
     last_expiry: Sequence,
     /// The time of the last slow batch, until the datagrams that arrived during it have been read.
@@ -238,7 +238,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let slowest_ns = batch.end(&mut self.applier.timing, self.state.sequence());
         if let Some(ns) = batch.slow_ns() {
             self.applier.unread_ns = ns;
-            self.note_slow_batch(ns);
+            self.note_slow_batch(ns, &batch.slow_steps());
             self.rest_after(now, slowest_ns);
         }
         self.counters.commands_applied += commands;

@@ -29,6 +29,7 @@ mod release;
 mod replies;
 mod reply_run;
 mod resent;
+pub(super) mod session_queue;
 mod text;
 
 use core::net::SocketAddr;
@@ -49,6 +50,7 @@ use self::local_reads::Locals;
 use self::queries::{Asked, Queries};
 use self::reply_run::ReplyRun;
 use self::resent::Comparison;
+use self::session_queue::SessionQueue;
 use self::text::Text;
 use super::core::{Core, HelloBytes, Now, Work};
 use super::counters::Counters;
@@ -136,14 +138,15 @@ pub(super) struct Clients {
     stalled: Stalled,
     /// Queries that wait for a majority to confirm that this node still leads.
     queries: VecDeque<PendingQuery>,
-    /// Channels with replies that did not fit in the send buffer.
-    owing: VecDeque<ChannelIndex>,
+    /// Sessions with replies that did not fit in the send buffer.
+    owing: SessionQueue,
     /// The last session that had no room for an answer. The requests of other sessions wait behind it.
     unanswered: Option<SessionId>,
     scratch: Box<[u8]>,
     /// Where a resent command is put together, to compare it.
     resent: Room,
-    /// The gateways whose channels have received datagrams in this duty cycle.
+    /// The gateways whose channels have received datagrams in this duty cycle. One may have closed since,
+    /// and `ChannelTable::unpack` then finds nothing.
     gateways: Vec<ChannelIndex>,
     /// Whether the commands of a run may share a frame.
     pub(super) pack_runs: bool,
@@ -185,8 +188,6 @@ pub(super) struct Ingress {
     released: ClientSequence,
     /// The session's close is in the log, so a further command would have no effect.
     pub(super) closing: bool,
-    /// The channel is in `Clients::owing`.
-    owes: bool,
     /// The message at the front of the channel is a pending query.
     queries: bool,
     /// The client has sent a run, so it understands runs of replies.
@@ -248,7 +249,7 @@ impl Clients {
             hellos: VecDeque::with_capacity(HELLOS_MAX),
             stalled: Stalled::new(),
             queries: VecDeque::with_capacity(settings.lanes_max),
-            owing: VecDeque::with_capacity(settings.lanes_max),
+            owing: SessionQueue::new(settings.lanes_max),
             unanswered: None,
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
             resent: Room::new(LANE_MESSAGE_BYTES_MAX),
@@ -582,6 +583,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
         };
+        self.as_leader.turns.open(channel, session, last);
         self.state.sessions_mut().hear(session, now.at);
         let body = WelcomeBody {
             nonce: U64::new(hello.nonce),
@@ -800,11 +802,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     fn settle_owed(&mut self) {
         for _ in 0..self.clients.owing.len() {
-            let Some(channel) = self.clients.owing.pop_front() else { return };
-            let slot = &mut self.clients.ingress[channel.0 as usize];
-            if core::mem::take(&mut slot.owes)
-                && self.clients.channels.find(slot.session) == Some(channel)
-            {
+            let Some(session) = self.clients.owing.pop() else { return };
+            if let Some(channel) = self.clients.channels.find(session) {
                 self.clients.settle(channel, &self.state);
             }
         }

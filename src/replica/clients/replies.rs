@@ -147,13 +147,10 @@ impl Clients {
                 Some(count) => count,
             };
         }
-        let slot = &mut self.ingress[channel.0 as usize];
-        slot.answered = Some(answered);
-        let owes = answered.0 < last;
-        if owes && !core::mem::replace(&mut slot.owes, owes) {
-            self.owing.push_back(channel);
+        self.ingress[channel.0 as usize].answered = Some(answered);
+        if answered.0 < last {
+            self.owing.join(channel, ingress.session);
         }
-        slot.owes = owes;
     }
 
     /// Writes the stored reply to a command. Returns whether there was room.

@@ -1,4 +1,4 @@
-//! Decides how many entries of a slow service may be in the leader's log without being applied.
+//! Decides how much work of a slow service may be in the leader's log without being applied.
 //!
 //! A command in the log can no longer be overtaken. The log therefore holds only the work that keeps
 //! the service busy while further entries commit, and a little more. A slow disk or a distant follower
@@ -7,14 +7,12 @@
 use quorate_base::types::{Nanos, Position, Sequence};
 
 /// The work that may wait in the log if a commit takes no time.
-const QUEUE_NS: u64 = 10 * Nanos::MILLISECOND;
+pub(super) const QUEUE_NS: u64 = 10 * Nanos::MILLISECOND;
 /// A node neither sends nor acknowledges during an entry. Without these entries, the leader and its
 /// followers would apply very slow commands alternately, and not at the same time.
 const SPARE_ENTRIES: u64 = 3;
-/// The work that a session may append in one turn.
-const TURN_NS: u64 = Nanos::MILLISECOND;
 /// A service is cheap below this time for each entry. A full pipeline then takes 40 ms at most.
-const CHEAP_NS: u64 = 5 * Nanos::MICROSECOND;
+pub(super) const CHEAP_NS: u64 = 5 * Nanos::MICROSECOND;
 /// A sample ends once its batches have taken this long.
 const SAMPLE_NS: u64 = Nanos::MILLISECOND;
 const SAMPLES: usize = 8;
@@ -34,15 +32,18 @@ pub(super) struct LogView {
     pub(super) tail: Position,
 }
 
-/// Numbers of entries. Both are at least 1.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Quota {
-    pub(super) window: u64,
-    pub(super) turn: u64,
+/// The recent cost of all entries, whoever has sent them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Mean {
+    pub(super) entry_ns: u64,
+    /// The time over which it was taken.
+    pub(super) sampled_ns: u64,
 }
 
-impl Quota {
-    pub(super) const UNLIMITED: Self = Self { window: u64::MAX, turn: u64::MAX };
+impl Mean {
+    pub(super) fn is_slow(self) -> bool {
+        self.entry_ns >= CHEAP_NS
+    }
 }
 
 #[derive(Debug, Default)]
@@ -74,28 +75,23 @@ impl Admission {
         if times[0] > 0 {
             self.sampled_ns = times.iter().sum::<u64>() - times.into_iter().fold(0, u64::max);
         }
-        self.entry_ns(applied) >= CHEAP_NS
+        self.mean(applied).is_slow()
     }
 
-    fn entry_ns(&self, applied: Sequence) -> u64 {
+    pub(super) fn mean(&self, applied: Sequence) -> Mean {
         let entries = applied.0.saturating_sub(self.samples[0].after.0);
-        (self.sampled_ns + self.open.ns.min(self.sampled_ns)) / entries.max(1)
+        let sampled_ns = self.sampled_ns + self.open.ns.min(self.sampled_ns);
+        Mean { entry_ns: sampled_ns / entries.max(1), sampled_ns }
     }
 
-    /// Forgets the commit that an earlier term was waiting for.
-    pub(super) fn begin_term(&mut self) {
+    /// Forgets the commit that is being timed.
+    pub(super) fn stop_timing(&mut self) {
         self.probe = None;
     }
 
-    /// Call it in each duty cycle, until the quota is unlimited.
-    pub(super) fn look(&mut self, now: Nanos, log: LogView) -> Quota {
-        let entry_ns = self.entry_ns(log.applied);
-        if entry_ns < CHEAP_NS {
-            self.probe = None;
-            return Quota::UNLIMITED;
-        }
-        let work_ns = QUEUE_NS + self.time_commit(now, log);
-        Quota { window: work_ns / entry_ns + SPARE_ENTRIES, turn: (TURN_NS / entry_ns).max(1) }
+    /// Call it in each duty cycle, until [`Self::stop_timing`].
+    pub(super) fn window_ns(&mut self, now: Nanos, log: LogView) -> u64 {
+        QUEUE_NS + self.time_commit(now, log) + SPARE_ENTRIES * self.mean(log.applied).entry_ns
     }
 
     /// Returns the time to allow for a commit.
@@ -123,11 +119,6 @@ mod tests {
 
     const MS: u64 = Nanos::MILLISECOND;
 
-    fn quota(admission: &mut Admission, applied: u64) -> Quota {
-        let end = Position(applied);
-        admission.look(Nanos(0), LogView { applied: Sequence(applied), commit: end, tail: end })
-    }
-
     fn slow() -> Admission {
         let mut admission = Admission::default();
         (1..=8).for_each(|entry| assert_eq!(admission.note_batch(Sequence(entry), MS), entry == 8));
@@ -147,7 +138,7 @@ mod tests {
                 commit: Position(commit),
                 tail: Position(tail),
             };
-            tail = tail.max(applied + admission.look(Nanos(ms * MS), log).window);
+            tail = tail.max(applied + admission.window_ns(Nanos(ms * MS), log) / MS);
             flying.push_back((commit_at(ms), tail));
             while flying.front().is_some_and(|(at, _)| *at <= ms) {
                 commit = flying.pop_front().unwrap().1;
@@ -185,22 +176,22 @@ mod tests {
     }
 
     #[test]
-    fn preempted_cheap_service_has_no_window() {
+    fn preempted_cheap_service_is_not_slow() {
         let mut admission = Admission::default();
         for batch in 1..1000 {
             let ns = if batch % 10 == 0 { 250 * MS } else { MS / 5 };
             assert!(!admission.note_batch(Sequence(batch * 500), ns));
-            assert_eq!(quota(&mut admission, batch * 500), Quota::UNLIMITED);
+            assert!(!admission.mean(Sequence(batch * 500)).is_slow());
         }
     }
 
     #[test]
-    fn window_follows_the_cost_in_both_directions() {
+    fn mean_follows_the_cost_in_both_directions() {
         let mut admission = slow();
-        assert_eq!(quota(&mut admission, 8), Quota { window: 14, turn: 1 });
-        assert_eq!(quota(&mut admission, 700), Quota { window: 1003, turn: 100 });
-        assert_eq!(quota(&mut admission, 1500), Quota::UNLIMITED);
+        let entry_ns = |admission: &Admission, applied| admission.mean(Sequence(applied)).entry_ns;
+        assert_eq!([8, 700].map(|applied| entry_ns(&admission, applied)), [7 * MS / 8, MS / 100]);
+        assert!(!admission.mean(Sequence(1500)).is_slow());
         (1..=9).for_each(|entry| _ = admission.note_batch(Sequence(1_000_000 + entry), u64::MAX));
-        assert_eq!(quota(&mut admission, 1_000_009), Quota { window: 4, turn: 1 });
+        assert_eq!(entry_ns(&admission, 1_000_009), 70 * MS / 8);
     }
 }

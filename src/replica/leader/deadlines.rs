@@ -114,7 +114,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.clients.ingress[channel.0 as usize].appended =
             ClientSequence(next.client_sequence.get() + count as u64 - 1);
-        self.as_leader.turns.note_appended_expiry();
         if known + count == total {
             self.consume_request(now, channel);
         } else {

@@ -4,7 +4,8 @@
 
 use super::event_shares::{Queue, Sender, Shares};
 use super::held_commands::HeldCommands;
-use super::waiting::{WaitingList, place_of};
+use super::waiting::place_of;
+use crate::clients::session_queue::SessionQueue;
 use crate::core::{Core, Now, Work};
 use crate::waits::Cause;
 use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
@@ -27,7 +28,7 @@ pub(super) struct EventRoom {
     open_end: u64,
     /// The entry of the newest command. The end of the log will not do, because results keep moving it.
     sent_end: u64,
-    pub(super) waiting: WaitingList,
+    pub(super) waiting: SessionQueue,
     pub(super) timers_wait: bool,
 }
 
@@ -37,7 +38,7 @@ impl EventRoom {
             shares: Shares::default(),
             open_end: u64::MAX,
             sent_end: 0,
-            waiting: WaitingList::new(channels),
+            waiting: SessionQueue::new(channels),
             timers_wait: false,
         }
     }
@@ -113,7 +114,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Makes a channel wait for room. Returns false if its commands are dropped meanwhile.
     #[cold]
     pub(super) fn keeps_waiting_command(&mut self, now: Now, channel: ChannelIndex) -> bool {
-        self.as_leader.event_room.waiting.join(channel);
+        let session = self.clients.ingress[channel.0 as usize].session;
+        self.as_leader.event_room.waiting.join(channel, session);
         self.note_unread(now, channel, self.as_leader.event_room.cause());
         let end = self.clients.channels.end(channel);
         let consumed = end.consumed();
@@ -191,10 +193,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut count = 0;
         let senders = self.as_leader.event_room.waiting.len();
         for _ in 0..LOOKS.min(senders) {
-            let Some(channel) = self.as_leader.event_room.waiting.pop() else { break };
-            if !self.is_channel_open(channel) {
-                continue;
-            }
+            let Some(session) = self.as_leader.event_room.waiting.pop() else { break };
+            let Some(channel) = self.clients.channels.find(session) else { continue };
             if self.as_leader.event_room.shares.is_crowded() {
                 self.reassure(now, channel);
             }
@@ -203,14 +203,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let has_room = self.event_room(channel) > 0 || self.is_late(now, channel);
             if held.are_dropped() {
                 if !(has_room && self.ask_for_dropped(now, channel, senders)) {
-                    self.as_leader.event_room.waiting.join(channel);
+                    self.as_leader.event_room.waiting.join(channel, session);
                 }
             } else if has_room || held.is_review_due(now.at) {
                 self.note_unread(now, channel, self.as_leader.event_room.cause());
                 woken[count] = channel;
                 count += 1;
             } else {
-                self.as_leader.event_room.waiting.join(channel);
+                self.as_leader.event_room.waiting.join(channel, session);
             }
         }
         // Each goes to the front, and the one that has waited longest must end up first.

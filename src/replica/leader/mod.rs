@@ -16,6 +16,7 @@ mod admission;
 pub(super) mod cluster_stop;
 mod deadlines;
 mod effects;
+mod entry_cost;
 mod event_room;
 mod event_shares;
 mod held_calls;
@@ -27,6 +28,7 @@ pub(crate) mod paths;
 pub mod quorum;
 mod requests;
 mod session_ends;
+mod time_shares;
 mod turns;
 pub(super) mod unapplied;
 mod waiting;
@@ -90,7 +92,7 @@ impl LeaderPart {
             paths: Paths::new(settings, network.path_options()),
             outgoing: Outgoing::default(),
             event_room: EventRoom::new(settings.lanes_max),
-            turns: Turns::new(settings.lanes_max),
+            turns: Turns::new(settings.lanes_max, settings.mutants),
             holds: Holds::new(settings.lanes_max + 1),
             may_lack_committed: false,
         }
@@ -264,7 +266,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_role();
         self.restart_paths(now);
         self.note_sent();
-        self.as_leader.turns.begin_term();
+        self.as_leader.turns.reset();
         self.update_event_room(now);
         self.open_term(now);
     }

@@ -1,6 +1,4 @@
-//! Channels whose commands the leader leaves unread: their order, and how long they have waited.
-
-use std::collections::VecDeque;
+//! Channels whose commands the leader leaves unread, and how long they have waited.
 
 use crate::core::{Core, Now, Work};
 use crate::waits::{Cause, Hold};
@@ -20,47 +18,6 @@ const TIMERS: usize = 0;
 
 pub(super) fn place_of(channel: ChannelIndex) -> usize {
     channel.0 as usize + 1
-}
-
-/// A queue that holds each channel at most once. A channel may have closed since it joined.
-#[derive(Debug)]
-pub(super) struct WaitingList {
-    order: VecDeque<ChannelIndex>,
-    is_listed: Box<[bool]>,
-}
-
-impl WaitingList {
-    pub(super) fn new(channels: usize) -> Self {
-        Self { order: VecDeque::with_capacity(channels), is_listed: vec![false; channels].into() }
-    }
-
-    /// Returns false if the channel already has a place.
-    pub(super) fn join(&mut self, channel: ChannelIndex) -> bool {
-        let is_new = !core::mem::replace(&mut self.is_listed[channel.0 as usize], true);
-        if is_new {
-            self.order.push_back(channel);
-        }
-        is_new
-    }
-
-    pub(super) fn pop(&mut self) -> Option<ChannelIndex> {
-        let channel = self.order.pop_front()?;
-        self.is_listed[channel.0 as usize] = false;
-        Some(channel)
-    }
-
-    pub(super) fn get(&self, place: usize) -> Option<ChannelIndex> {
-        self.order.get(place).copied()
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.order.len()
-    }
-
-    #[inline(always)]
-    pub(super) fn is_empty(&self) -> bool {
-        self.order.is_empty()
-    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -87,10 +44,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn is_held(&self, channel: ChannelIndex) -> bool {
-        let index = channel.0 as usize;
-        let ingress = &self.clients.ingress[index];
+        let ingress = &self.clients.ingress[channel.0 as usize];
         if ingress.held.are_dropped() {
-            return self.as_leader.event_room.waiting.is_listed[index];
+            return self.as_leader.event_room.waiting.contains(channel, ingress.session);
         }
         let end = self.clients.channels.end(channel);
         end.consumed() < ingress.unread_end && end.has_message()
@@ -126,11 +82,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    pub(super) fn is_channel_open(&self, channel: ChannelIndex) -> bool {
-        let session = self.clients.ingress[channel.0 as usize].session;
-        self.clients.channels.find(session) == Some(channel)
-    }
-
     /// Waiting commands occupy memory that all channels share.
     pub(super) fn is_short_of_input_memory(&self) -> bool {
         let [input, _] = self.clients.channels.pools();
@@ -139,9 +90,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     pub(super) fn reassure(&mut self, now: Now, channel: ChannelIndex) {
         let index = channel.0 as usize;
-        if now.at.since(self.clients.ingress[index].reassured_at) >= REASSURE_NS
-            && self.is_channel_open(channel)
-        {
+        if now.at.since(self.clients.ingress[index].reassured_at) >= REASSURE_NS {
             self.clients.ingress[index].reassured_at = now.at;
             // A client without room for it has other answers to receive.
             let _ = self.clients.channels.answer(channel, AnswerHeader::still_waiting(), &[]);

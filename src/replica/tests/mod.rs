@@ -21,6 +21,7 @@ mod path_mtu;
 mod release;
 mod roles;
 mod runs;
+mod shares;
 mod stages;
 mod takeovers;
 mod transfer;

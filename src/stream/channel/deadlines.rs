@@ -1,5 +1,5 @@
 //! Timers of the client channels: an indexed min-heap with at most one entry per channel,
-//! so that a duty cycle visits only the channels that are due.
+//! so that a duty cycle visits only the channels that are due. A leader also orders turns with one.
 
 use quorate_base::types::Nanos;
 
@@ -8,7 +8,7 @@ const ABSENT: u32 = u32::MAX;
 
 /// The heap. Never allocates after construction.
 #[derive(Clone, Debug)]
-pub(crate) struct Deadlines {
+pub struct Deadlines {
     heap: Vec<(Nanos, u32)>,
     /// Each channel's index in `heap`.
     places: Box<[u32]>,
@@ -16,7 +16,8 @@ pub(crate) struct Deadlines {
 
 impl Deadlines {
     /// Creates an empty heap for channels numbered below `channels`.
-    pub(crate) fn new(channels: usize) -> Self {
+    #[must_use]
+    pub fn new(channels: usize) -> Self {
         Self {
             heap: Vec::with_capacity(channels),
             places: vec![ABSENT; channels].into_boxed_slice(),
@@ -25,7 +26,7 @@ impl Deadlines {
     /// Schedules `channel` for `due` at the latest. An existing deadline is never postponed: one
     /// spurious wake-up is cheaper than moving the entry on every event.
     #[inline]
-    pub(crate) fn by(&mut self, channel: u32, due: Nanos) {
+    pub fn by(&mut self, channel: u32, due: Nanos) {
         match self.places[channel as usize] {
             ABSENT if due == Nanos(u64::MAX) => {}
             ABSENT => {
@@ -40,12 +41,31 @@ impl Deadlines {
             _ => {}
         }
     }
+    #[must_use]
+    pub fn contains(&self, channel: u32) -> bool {
+        self.places[channel as usize] != ABSENT
+    }
+    /// The channel at a place below [`Deadlines::len`]. The places have no useful order.
+    #[must_use]
+    pub fn get(&self, place: usize) -> Option<u32> {
+        self.heap.get(place).map(|&(_, channel)| channel)
+    }
     #[inline]
-    pub(crate) fn earliest(&self) -> Option<Nanos> {
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.heap.len()
+    }
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.heap.is_empty()
+    }
+    #[inline]
+    #[must_use]
+    pub fn earliest(&self) -> Option<Nanos> {
         self.heap.first().map(|&(due, _)| due)
     }
     /// Removes and returns the earliest channel, if it is due.
-    pub(crate) fn pop(&mut self, now: Nanos) -> Option<u32> {
+    pub fn pop(&mut self, now: Nanos) -> Option<u32> {
         let &(due, channel) = self.heap.first()?;
         if due > now {
             return None;
@@ -53,7 +73,7 @@ impl Deadlines {
         self.remove(channel);
         Some(channel)
     }
-    pub(crate) fn remove(&mut self, channel: u32) {
+    pub fn remove(&mut self, channel: u32) {
         let place = core::mem::replace(&mut self.places[channel as usize], ABSENT);
         if place == ABSENT {
             return;

@@ -4,7 +4,8 @@ pub mod buffers;
 pub mod claimant;
 mod compat;
 pub mod deadline;
-mod deadlines;
+#[doc(hidden)]
+pub mod deadlines;
 pub mod endpoint;
 pub mod gateway;
 mod index;
