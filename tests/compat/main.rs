@@ -21,4 +21,6 @@ mod examples;
 #[allow(deprecated, clippy::all, clippy::pedantic)] // frozen, so it cannot follow new lints
 mod guide;
 mod interfaces;
+mod output;
+mod shapes;
 mod stored;

@@ -12,6 +12,7 @@ mod location;
 mod programs;
 #[path = "../support/releases.rs"]
 mod releases;
+mod shapes;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -24,13 +25,12 @@ use std::time::{Duration, Instant};
 
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Layers;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use serde_json::Value;
 
 use group::{Group, PATIENCE, SMALL, err, out, quorate, quorate_at};
 use location::Location;
 
-/// The feature level of this build, which a cluster reaches when its upgrade is finalized.
-const FEATURE_LEVEL: u64 = 8;
 /// The feature level to which an upgraded cluster switches by itself.
 const UNFINALIZED_LEVEL: u64 = 4;
 /// Longer than one datagram.
@@ -90,10 +90,18 @@ static RELEASE_0_1_5: Release = Release {
     program: OnceLock::new(),
 };
 
+static RELEASE_0_1_6: Release = Release {
+    commit: "5247e530",
+    version: "0.1.6",
+    variables: &["QUORATE_PROGRAMS_5247E530"],
+    feature_level: 8,
+    program: OnceLock::new(),
+};
+
 /// `.ci/run` runs the tests that have `last_release` in their names.
 fn last_release() -> &'static Release {
-    assert_eq!(releases::commits().next_back(), Some(RELEASE_0_1_5.commit));
-    &RELEASE_0_1_5
+    assert_eq!(releases::commits().next_back(), Some(RELEASE_0_1_6.commit));
+    &RELEASE_0_1_6
 }
 
 struct Release {
@@ -160,7 +168,7 @@ impl Release {
 
     /// Whether an upgrade from this release has a feature level to finalize.
     fn needs_finalizing(&self) -> bool {
-        self.feature_level < FEATURE_LEVEL
+        self.feature_level < NEWEST_LEVEL
     }
 
     /// Whether an upgraded cluster stays at this release's feature level until it is finalized.
@@ -362,7 +370,7 @@ fn assert_group_table(release: &Release, group: &Group, upgraded: usize) {
         let table: Value = serde_json::from_slice(&output.stdout).unwrap();
         let is_complete = |node: usize| {
             let row = &table["members"][node];
-            let level = if node <= upgraded { FEATURE_LEVEL } else { release.feature_level };
+            let level = if node <= upgraded { NEWEST_LEVEL } else { release.feature_level };
             row["reachable"] == true && row["feature_level"] == level && row["version"].is_string()
         };
         if (0..3).all(is_complete) {
@@ -482,7 +490,16 @@ fn finalize(release: &Release, group: &mut Group, load: &Load, new_session: u64)
     succeeded(&group.run(0, "upgrade finalize", &[]));
 }
 
+/// Checks the release's `output.txt`, with which `output.rs` compares this build.
+fn assert_prints_its_recorded_shapes(release: &Release) {
+    let program = || release.quorate();
+    let sample = shapes::Sample::start(release.found(2, "book", &shapes::INIT_FLAGS), &program);
+    let recorded = shapes::recorded(release.commit);
+    group::polling::eventually(release.commit, || shapes::compare(&recorded, &sample.shapes()));
+}
+
 fn upgrade(release: &Release, init_flags: &[&str]) {
+    assert_prints_its_recorded_shapes(release);
     let service = if release.has_streams() { "sequencer" } else { "echo" };
     let mut group = release.found(3, service, init_flags);
     if release.has_streams() {
@@ -532,8 +549,10 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
     let new_client = group.client("new");
     if release.needs_finalizing() {
         finalize(release, &mut group, &load, new_client.session().0);
+    } else {
+        assert_eq!(upgrade_status(&group, 0)["state"], "finalized");
     }
-    wait_for_level(&mut group, FEATURE_LEVEL);
+    wait_for_level(&mut group, NEWEST_LEVEL);
     load.advance(&mut group, 20);
     // Positions from before the switch must resume after it.
     for node in (0..3).filter(|_| release.has_streams()) {
@@ -595,6 +614,11 @@ fn cluster_of_801528a2_upgrades_and_goes_back_under_load() {
 }
 
 #[test]
+fn cluster_of_0876a41c_upgrades_and_goes_back_under_load() {
+    upgrade(&RELEASE_0_1_5, &[]);
+}
+
+#[test]
 fn cluster_of_the_last_release_upgrades_and_goes_back_under_load() {
     upgrade(last_release(), &[]);
 }
@@ -644,6 +668,11 @@ fn release_801528a2_reads_the_backups_and_generated_files_of_an_upgraded_cluster
 }
 
 #[test]
+fn release_0876a41c_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
+    assert_reads_backups_and_generated_files(&RELEASE_0_1_5);
+}
+
+#[test]
 fn last_release_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
     assert_reads_backups_and_generated_files(last_release());
 }
@@ -680,9 +709,15 @@ fn assert_reads_backups_and_generated_files(release: &Release) {
         restore.args(["restore", "--config"]).arg(&config).arg("--from").arg(from);
         restore.output().unwrap()
     };
-    let refused = restore(&finalized);
-    assert!(!refused.status.success() && err(&refused).contains("backup format"), "{refused:?}");
-    succeeded(&restore(&backup));
+    if release.needs_finalizing() {
+        let refused = restore(&finalized);
+        let is_named = err(&refused).contains("backup format");
+        assert!(!refused.status.success() && is_named, "{refused:?}");
+        succeeded(&restore(&backup));
+    } else {
+        // Without a new level, `upgrade finalize` must not have closed the way back.
+        succeeded(&restore(&finalized));
+    }
     group.start_node_as(0, release.quorate(), &[]);
     send_lines(&group, release.quorate(), 1);
     group.stop(0);

@@ -265,7 +265,7 @@ echo_and_backup() {
   pack
 }
 
-# dialled_session HOST: writes the fixture `router`. Call it after exchange_sessions.
+# dialled_session HOST [COMMAND...]: writes the fixture `router`, and runs the command after each order. Call it after exchange_sessions.
 dialled_session() {
   # A firm that has dialled that exchange, with one order in the snapshot and one in the log after it.
   start 0
@@ -303,6 +303,7 @@ END
   for sold in 2 4; do
     echo '{"Order": {"symbol": "ACME", "side": "Sell", "shares": 2, "cents": 100}}' | at 0 send
     eventually prints "\"position\":-$sold" at 0 query --input expected/query
+    "${@:2}"
     [ "$sold" -eq 4 ] || at 0 snapshot
   done
   ask '"ACME"'
@@ -310,6 +311,33 @@ END
   wait "$gateway" "$venue_gateway"
   at 0 stop
   exchange stop --config ../exchange/node-0.toml
+  wait
+  at 0 replay --json > expected/node-0.json
+  pack
+}
+
+# held_calls HOST: writes the fixture `payouts`, whose calls are held after a restore. One decision is in the snapshot, and another
+# in the log after it. No bank listens.
+held_calls() {
+  program=payouts
+  export BANK=$1:9106
+  create payouts '' 1 "$1"
+  start 0
+  eventually at 0 status --is-leader
+  for id in 1 2 3 4; do echo "{\"Pay\": {\"id\": $id, \"account\": $id, \"cents\": 100}}"; done | at 0 send
+  at 0 stop
+  wait
+  at 0 backup --to "$work/unpaid"
+  rm -rf node-0 hot-0
+  at 0 recover --from "$work/unpaid" --yes
+  start 0
+  eventually prints held at 0 calls list
+  at 0 calls drop 1
+  at 0 snapshot
+  at 0 calls answer 2 '{"Settle":{"id":2,"status":"Paid"}}'
+  at 0 calls list > expected/calls
+  ask 2
+  at 0 stop
   wait
   at 0 replay --json > expected/node-0.json
   pack

@@ -14,3 +14,6 @@ include!("d5a20ae4.rs.in");
 include!("9e3cac74.rs.in");
 include!("801528a2.rs.in");
 include!("0876a41c.rs.in");
+// This release has made `fix` a default feature, so its list does not mark the items that need it.
+#[cfg(feature = "fix")]
+include!("5247e530.rs.in");

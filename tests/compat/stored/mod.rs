@@ -7,6 +7,7 @@ mod release_0_1_2;
 mod release_0_1_3;
 mod release_0_1_4;
 mod release_0_1_5;
+mod release_0_1_6;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -53,6 +54,7 @@ impl Fixture {
         let group = Group::of_files(folder, files);
         (0..files.len()).for_each(|node| forget_creation_time(group.data(node)));
         let feature_level = match release {
+            release_0_1_6::RELEASE => 8,
             release_0_1_5::RELEASE => 7,
             release_0_1_4::RELEASE => 6,
             release_0_1_3::RELEASE => 5,

@@ -62,7 +62,7 @@ fn backup_of_version_6_restores_and_keeps_its_formats_until_it_is_finalized() {
 }
 
 #[cfg(feature = "fix")]
-mod examples {
+pub(super) mod examples {
     use super::RELEASE;
     use crate::example::Example;
     use crate::stored::Fixture;
@@ -81,8 +81,12 @@ mod examples {
 
     #[test]
     fn held_calls_stay_held_and_decided_ones_stay_decided() {
+        assert_calls_stay_held(RELEASE);
+    }
+
+    pub(crate) fn assert_calls_stay_held(release: &str) {
         let payouts = Example("payouts");
-        let mut fixture = Fixture::unpack(RELEASE, "payouts", &["node-0.toml"]);
+        let mut fixture = Fixture::unpack(release, "payouts", &["node-0.toml"]);
         fixture.assert_example_replays(payouts);
         let mut node = payouts.command();
         node.env("BANK", fixture.group.free_address());

@@ -22,27 +22,4 @@ pack
 
 exchange_sessions 127.0.30.13
 dialled_session 127.0.30.14
-
-# Calls that are held after a restore. One decision is in the snapshot, and another in the log after it. No bank listens.
-program=payouts
-export BANK=127.0.30.15:9106
-create payouts '' 1 127.0.30.15
-start 0
-eventually at 0 status --is-leader
-for id in 1 2 3 4; do echo "{\"Pay\": {\"id\": $id, \"account\": $id, \"cents\": 100}}"; done | at 0 send
-at 0 stop
-wait
-at 0 backup --to "$work/unpaid"
-rm -rf node-0 hot-0
-at 0 recover --from "$work/unpaid" --yes
-start 0
-eventually prints held at 0 calls list
-at 0 calls drop 1
-at 0 snapshot
-at 0 calls answer 2 '{"Settle":{"id":2,"status":"Paid"}}'
-at 0 calls list > expected/calls
-ask 2
-at 0 stop
-wait
-at 0 replay --json > expected/node-0.json
-pack
+held_calls 127.0.30.15
