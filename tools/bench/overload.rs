@@ -1,21 +1,28 @@
 //! `overload`: what clients get from a slow service that is offered more than it can apply. Each
 //! round runs the load in a new cluster without deadlines, and then in another with them.
+//! With `--mixed`, it runs the loads of [`mixed`] instead.
 
+mod loads;
+mod mixed;
+mod senders;
 mod sessions;
 
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use quorate::cli::failure::Failure;
 use quorate::client::ClientConfig;
 use quorate::runtime::config::units;
 use serde_json::{Map, Value, json};
 
+use self::mixed::MixedArgs;
 use self::sessions::{BUSY_SESSIONS, Load, Measured, OVERLOAD_FACTOR, Tally};
 use crate::distribution::{PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::faults::settings_of;
-use crate::group::{Group, GroupSettings};
+use crate::group::{Group, GroupSettings, this_program};
 use crate::output::{Recorded, Round};
 use crate::report::{Validity, figures_text};
 use crate::settings::{GroupArgs, TurnArgs, within};
@@ -24,11 +31,13 @@ const SERIES: [&str; 2] = ["without_deadline", "with_deadline"];
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("wait", |arg| arg.hide(true)), mut_arg("seconds", |arg| arg.default_value("20")))]
+#[command(mut_arg("seconds", |arg| arg.default_value_if("mixed", ArgPredicate::IsPresent, "6")))]
 #[command(mut_arg("rounds", |arg| arg.default_value("1")))]
 #[command(after_help = "\
 Examples:
   quorate-bench overload
-  quorate-bench overload --command-us 200 --max-age 100ms --json")]
+  quorate-bench overload --command-us 200 --max-age 100ms --json
+  quorate-bench overload --mixed feed-singles --follower-delays 0")]
 pub(crate) struct OverloadArgs {
     /// Microseconds that the service takes for each command
     #[arg(long, default_value_t = 1_000, value_parser = units::microseconds)]
@@ -39,7 +48,13 @@ pub(crate) struct OverloadArgs {
     max_age: u64,
     /// Give a command up after this time
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
+    #[arg(default_value_if("mixed", ArgPredicate::IsPresent, "2"))]
     timeout: u64,
+    #[command(flatten)]
+    mixed: MixedArgs,
+    /// Run the nodes with this `quorate-bench`, such as that of another release [default: this one]
+    #[arg(long, value_name = "PATH")]
+    node_program: Option<PathBuf>,
     #[command(flatten)]
     turns: TurnArgs,
     #[command(flatten)]
@@ -48,23 +63,25 @@ pub(crate) struct OverloadArgs {
 
 /// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &OverloadArgs, stop: &AtomicBool) -> Result<bool, Failure> {
-    let &OverloadArgs { command_us, max_age, timeout, ref turns, ref group } = args;
+    let &OverloadArgs { command_us, max_age, timeout, ref turns, ref group, .. } = args;
     within("--command-us", command_us, 100, 10_000)?;
     // Histograms end at a minute.
     within("--timeout", timeout, 1, 60)?;
     within("--max-age", max_age, 1, timeout * 1_000)?;
     let plan = turns.plan(0)?;
     let cpus = turns.cpus()?;
-    let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
-    let cluster = GroupSettings { node_program: Some(this), ..group.settings(turns.nodes, &cpus)? };
+    let mixed_series = args.mixed.series(turns.nodes)?;
+    let node_program = Some(args.node_program.clone().map_or_else(this_program, Ok)?);
+    let cluster = GroupSettings { node_program, ..group.settings(turns.nodes, &cpus)? };
     turns.output.prepare()?;
+    if !mixed_series.is_empty() {
+        return mixed::run(args, mixed_series, &plan, cluster, stop);
+    }
     let environment = Environment::read();
     let load = Load { command_us, warm_up_ns: plan.warm_up_ns, measure_ns: plan.measure_ns };
     let measure = |max_age| -> Result<Measured, Failure> {
         let nodes = Group::start(&cluster)?;
-        let mut config = ClientConfig::of(&settings_of(&nodes, 1)?[0]);
-        config.shared_memory = false;
-        config.timeout = Duration::from_secs(timeout);
+        let mut config = client_config(&nodes, timeout)?;
         config.max_age = max_age;
         let measured = load.measure(&config, stop);
         nodes.check()?; // a node's exit explains more than the client's timeout
@@ -106,16 +123,41 @@ pub(crate) fn run(args: &OverloadArgs, stop: &AtomicBool) -> Result<bool, Failur
             rounds: rounds.collect(),
         });
     }
-    print!("{}", validity.to_text());
-    validity.insert(&mut report);
-    let mut settings = turns.to_json(&cpus);
-    group.insert(&mut settings);
-    let own = [("command_us", command_us), ("max_age_ms", max_age), ("timeout_s", timeout)];
-    settings.extend(own.map(|(key, value)| (key.to_owned(), json!(value))));
-    report.insert("settings".to_owned(), settings.into());
-    report.insert("environment".to_owned(), environment.to_json());
-    turns.output.give(report, &recorded)?;
-    Ok(validity.is_valid())
+    let own = [("command_us", command_us), ("max_age_ms", max_age)];
+    args.finish(report, &own, &recorded, &validity, &environment)
+}
+
+impl OverloadArgs {
+    /// Completes a report, with `own` among its settings, and outputs it. Returns whether the run is valid.
+    fn finish(
+        &self,
+        mut report: Map<String, Value>,
+        own: &[(&str, u64)],
+        recorded: &[Recorded<'_>],
+        validity: &Validity,
+        environment: &Environment,
+    ) -> Result<bool, Failure> {
+        print!("{}", validity.to_text());
+        validity.insert(&mut report);
+        let mut settings = self.turns.to_json(&self.turns.cpus()?);
+        self.group.insert(&mut settings);
+        settings.extend(own.iter().map(|&(key, value)| (key.to_owned(), json!(value))));
+        settings.insert("timeout_s".to_owned(), json!(self.timeout));
+        if let Some(program) = &self.node_program {
+            settings.insert("node_program".to_owned(), json!(program.to_string_lossy()));
+        }
+        report.insert("settings".to_owned(), settings.into());
+        report.insert("environment".to_owned(), environment.to_json());
+        self.turns.output.give(report, recorded)?;
+        Ok(validity.is_valid())
+    }
+}
+
+fn client_config(nodes: &Group, timeout_s: u64) -> Result<ClientConfig, Failure> {
+    let mut config = ClientConfig::of(&settings_of(nodes, 1)?[0]);
+    config.shared_memory = false;
+    config.timeout = Duration::from_secs(timeout_s);
+    Ok(config)
 }
 
 fn figures(rounds: &[Measured], load: &Load) -> [(&'static str, Option<f64>); 12] {

@@ -1,5 +1,7 @@
 //! `quorate-bench overload` as a program.
 
+use std::process::Command;
+
 use crate::stream::one_round;
 
 #[test]
@@ -16,4 +18,31 @@ fn every_command_of_an_overload_is_applied_or_expires() {
         assert!(told[series]["applied_to_capacity"].as_f64().unwrap() <= 1.0, "{told}");
         assert!(told[series]["new_session_ms"].is_number(), "{told}");
     }
+}
+
+#[test]
+fn mixed_loads_count_the_light_sessions_commands_for_each_delay() {
+    let report =
+        one_round("overload", "--mixed feed-singles,burst-idle --seconds 0.5 --timeout 60");
+    let loads = report["mixed"].as_object().unwrap();
+    let asked: Vec<_> = loads.iter().map(|(name, it)| format!("{name} {}", it["asked"])).collect();
+    let expected = [
+        "feed-singles_0ms 150.0",
+        "feed-singles_20ms 150.0",
+        "burst-idle_0ms 200.0",
+        "burst-idle_20ms 200.0",
+    ];
+    assert_eq!(asked, expected, "{report}");
+    for load in loads.values() {
+        assert_eq!(load["answered"], load["asked"], "{report}");
+        assert!(load["p50_ms"].is_number() && load["service_use"].is_number(), "{report}");
+    }
+}
+
+#[test]
+fn delay_without_followers_is_refused() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+    let output = command.args(["overload", "--mixed", "--nodes", "1"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("no follower to delay"));
 }

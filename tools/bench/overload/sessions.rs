@@ -24,10 +24,10 @@ const CALM_INTERVAL_COMMANDS: u64 = 16;
 /// A latency is normal if it is at most the time of this many commands.
 const NORMAL_COMMANDS: u64 = 50;
 /// The leader has measured the service's speed after this many commands.
-const WARM_UP_COMMANDS: u64 = 16;
+pub(super) const WARM_UP_COMMANDS: u64 = 16;
 /// How many commands a session may try after the load until one has a normal latency.
 const PROBES_MAX: usize = 20;
-const POLL: Duration = Duration::from_millis(10);
+pub(super) const POLL: Duration = Duration::from_millis(10);
 
 pub(super) struct Load {
     pub(super) command_us: u64,
@@ -198,12 +198,12 @@ fn count_in(reply: &[u8]) -> u64 {
     reply.first_chunk().map_or(0, |count| u64::from_le_bytes(*count))
 }
 
-fn elapsed_ns(begin: Instant) -> u64 {
+pub(super) fn elapsed_ns(begin: Instant) -> u64 {
     begin.elapsed().as_nanos() as u64
 }
 
 /// Sleeps, and fails after a signal.
-fn pause(time: Duration, stop: &AtomicBool) -> Result<(), Failure> {
+pub(super) fn pause(time: Duration, stop: &AtomicBool) -> Result<(), Failure> {
     thread::sleep(time);
     if stop.load(Ordering::Relaxed) { Err(Failure::interrupted()) } else { Ok(()) }
 }
