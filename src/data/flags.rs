@@ -39,7 +39,7 @@ impl ConfigFlags {
         let file = self.file(file)?;
         let settings = self.read(&file).check();
         let settings = settings.map_err(|errors| client_file_error(file).unwrap_or(errors))?;
-        links::narrow_to_node(&settings.node.data_dir);
+        links::distrust_node(&settings.node.data_dir);
         Ok(settings)
     }
     /// Whether `--config` or `--set` was given.

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub const CONFIG_DIR: &str = "/etc/quorate";
-pub const STATE_DIR: &str = "/var/lib/quorate";
+pub use quorate_io::disk::node_users::{CONFIG_DIR, DEFAULT_USER, EDGE_USER, STATE_DIR};
+
 pub const UNIT_DIR: &str = "/etc/systemd/system";
 pub const ALWAYS_FOLLOWER: &str = "Environment=DELTACONTROL_ALWAYS_SLAVE=YES";
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
 use quorate_base::text::escape;
-use quorate_data::layout::UNIT_DIR;
+use quorate_data::layout::{EDGE_USER as USER, UNIT_DIR};
 use quorate_runtime::{GuardKey, Trust, WebCertificate, check_location_secret};
 
 use super::host::{Access, Host};
@@ -18,7 +18,6 @@ use crate::builds::OWN_PROGRAM;
 use crate::edge::agent::{self, parse_id};
 use crate::failure::{Failure, Outcome, print_line};
 
-const USER: &str = "quorate-edge";
 const CONFIG_DIR: &str = "/etc/quorate-edge";
 const PROGRAM_DIR: &str = "/usr/local/lib/quorate-edge";
 /// An edge that cannot read its files or bind its ports exits within this time.

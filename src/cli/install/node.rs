@@ -113,6 +113,7 @@ impl Node {
         staged.clone().check()?;
         let layers = ConfigBuilder::new().text(&file, &text);
         let settings = layers.clone().check()?;
+        links::distrust_node(&host.path(&settings.node.data_dir));
         if settings.group.drill.is_some() {
             return Err(Failure::usage("a drill cannot be installed").at(&given));
         }

@@ -111,7 +111,9 @@ fn settings(host: &Host, name: &str) -> Result<Settings, Failure> {
     let text = read_to_string(&content[..], node::FILE_BYTES_MAX);
     let layers =
         ConfigBuilder::new().text(&file, &text.map_err(|error| Failure::usage(error).at(&file))?);
-    node::localised(host, &layers.clone().check()?, layers)
+    let settings = node::localised(host, &layers.clone().check()?, layers)?;
+    links::distrust_node(&settings.node.data_dir);
+    Ok(settings)
 }
 
 /// Moves the nodes' files to a new folder, and returns it. The keys are never deleted, because backups

@@ -25,7 +25,6 @@ const TEMPLATE: &str = include_str!("quorate@.service");
 pub(super) const TEMPLATE_FILE: &str = "/usr/local/lib/systemd/system/quorate@.service";
 const PACKAGED_TEMPLATE_FILE: &str = "/lib/systemd/system/quorate@.service";
 const OPERATORS_TEMPLATE_FILE: &str = "/etc/systemd/system/quorate@.service";
-const DEFAULT_USER: &str = "quorate";
 const HEAD: &str = "# Written by `install` from the node's configuration. To override a line, use `systemctl edit`.\n";
 pub(super) const AFTER_NETWORK: &str =
     "Wants=network-online.target\nAfter=network-online.target time-sync.target";
@@ -105,7 +104,7 @@ pub(super) fn account(host: &Host, configured: Option<&str>) -> (String, String)
         let own = || layout::unit_value(&host.path(OPERATORS_TEMPLATE_FILE), key);
         configured.map(str::to_owned).or_else(own)
     };
-    let user = of("User").unwrap_or_else(|| DEFAULT_USER.to_owned());
+    let user = of("User").unwrap_or_else(|| layout::DEFAULT_USER.to_owned());
     (user.clone(), of("Group").unwrap_or(user))
 }
 

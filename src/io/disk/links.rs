@@ -1,7 +1,8 @@
 //! Keeps a command that runs as root from being redirected by the node's user.
 //!
-//! That user can put a symbolic link wherever the node writes. Root follows a user's link only to
-//! what that user owns, or to a data directory, or to read what that user may read.
+//! That user can put a symbolic link wherever the node writes. Root follows such a link only to
+//! what that user owns, or to a data directory, or to read what that user may read. It follows
+//! the links of other users, such as an operator's link to a backup disk.
 //! `openat2` can only forbid all links, so a path is resolved here, one component at a time and
 //! through descriptors. The operation then uses the last descriptor, so replacing a checked
 //! component has no effect.
@@ -16,17 +17,16 @@ use std::os::fd::{AsRawFd, FromRawFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use super::node_users::NodeUsers;
 use super::ownership::ROOT;
 use crate::net::peer::{Peer, listed_groups};
 use quorate_base::text::escape;
-use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 const DESCRIPTORS: &str = "/proc/self/fd";
 /// The kernel's limit for one path.
-const LINKS_MAX: u32 = 40;
-const SHARED_WRITE: u32 = 0o022;
+const LINKS_MAX: usize = 40;
 
 static GUARD: OnceLock<Guard> = OnceLock::new();
 
@@ -36,8 +36,7 @@ struct Guard {
     caller: Option<u32>,
     /// The device of `/proc`, whose links only the kernel can follow.
     proc_device: u64,
-    /// The users who may be the node's. Until they are known, that is everybody.
-    node_users: OnceLock<Vec<u32>>,
+    node_users: Mutex<NodeUsers>,
 }
 
 /// Checks all later paths, if this process is root. A node that runs as root has no other user to
@@ -47,15 +46,17 @@ pub fn guard() {
         && let Ok(descriptors) = fs::metadata(DESCRIPTORS)
     {
         let caller = std::env::var("SUDO_UID").ok().and_then(|id| id.parse().ok());
-        GUARD.get_or_init(|| Guard { caller, proc_device: descriptors.dev(), ..Guard::default() });
+        let node_users = Mutex::new(NodeUsers::installed());
+        GUARD.get_or_init(|| Guard { caller, proc_device: descriptors.dev(), node_users });
     }
 }
 
-/// Trusts the links that other users than this node's have in their own directories, such as an
-/// operator's link to a backup disk.
-pub fn narrow_to_node(data_directory: &Path) {
+/// Distrusts the user of the node with this data directory from now on, even if its data is gone.
+/// The users of installed nodes, and of data that a path leads through, need no such call.
+pub fn distrust_node(data_directory: &Path) {
     if let Some(guard) = GUARD.get() {
-        guard.narrow(data_directory);
+        // If not even the start of the path can be opened, no later operation reaches the node's files.
+        let _ = guard.distrust_node(data_directory);
     }
 }
 
@@ -163,31 +164,32 @@ pub fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
 /// The links that one path has led through.
 #[derive(Default)]
 struct Followed {
-    count: u32,
+    owners: Vec<u32>,
     /// Each link that has not led to its owner's files yet.
     doubtful: Vec<(Metadata, PathBuf)>,
 }
 
 impl Guard {
-    fn narrow(&self, data_directory: &Path) {
-        let Ok(state) = std::path::absolute(data_directory.join(NODE_STATE_NAME)) else { return };
-        let both = |path: &Path| [fs::symlink_metadata(path), fs::metadata(path)];
-        let found: Vec<_> = state.ancestors().flat_map(both).flatten().collect();
-        // The owners do not show a user who has access through a group.
-        let is_shared = |it: &Metadata| {
-            it.is_dir() && it.uid() == ROOT && it.mode() & SHARED_WRITE != 0 && !is_sticky(it)
-        };
-        if !found.iter().any(is_shared) {
-            self.node_users.get_or_init(|| found.iter().map(Metadata::uid).collect());
-        }
+    fn node_users(&self) -> MutexGuard<'_, NodeUsers> {
+        self.node_users.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn trusts(&self, link_owner: u32, directory: &Metadata) -> bool {
-        // `chown -R` also gives away a link that root has made.
-        let is_placed_by_root = directory.uid() == ROOT && directory.mode() & SHARED_WRITE == 0;
-        let is_bystander = directory.uid() == link_owner
-            && self.node_users.get().is_some_and(|users| !users.contains(&link_owner));
-        link_owner == ROOT || Some(link_owner) == self.caller || is_placed_by_root || is_bystander
+    fn distrust_node(&self, data_directory: &Path) -> io::Result<()> {
+        let mut at = start_of(data_directory)?;
+        let mut followed = Followed::default();
+        let mut exists = true;
+        for name in data_directory {
+            let Ok(next) = self.step(at.try_clone()?, name, &mut followed) else {
+                exists = false;
+                break;
+            };
+            at = next;
+        }
+        let mut users = self.node_users();
+        if !(exists && users.add_if_data(&name_of(&at))) {
+            users.add_for_missing_data(&at.metadata()?, &followed.owners);
+        }
+        Ok(())
     }
 
     fn resolve(&self, path: &Path) -> io::Result<Checked> {
@@ -200,17 +202,14 @@ impl Guard {
         path: &Path,
         is_harmless: fn(&Metadata, &Metadata) -> bool,
     ) -> io::Result<Checked> {
-        let start = if path.is_absolute() { "/" } else { "." };
-        let mut at = locate(None, OsStr::new(start), 0)?;
+        let mut at = start_of(path)?;
         let mut followed = Followed::default();
         for name in path {
             at = self.step(at, name, &mut followed)?;
             if !followed.doubtful.is_empty() {
-                let found = at.metadata()?;
-                // In a shared directory such as `/etc/quorate`, the user could have made that file.
-                let is_data = !is_sticky(&found)
-                    && name_of(&at).join(NODE_STATE_NAME).symlink_metadata().is_ok();
-                followed.doubtful.retain(|(link, _)| link.uid() != found.uid() && !is_data);
+                let owner = at.metadata()?.uid();
+                let is_data = self.node_users().add_if_data(&name_of(&at));
+                followed.doubtful.retain(|(link, _)| link.uid() != owner && !is_data);
             }
         }
         let end = at.metadata()?;
@@ -228,6 +227,9 @@ impl Guard {
     }
 
     fn step(&self, directory: File, name: &OsStr, followed: &mut Followed) -> io::Result<File> {
+        // A command without a configuration learns the node's user here, before it meets a link
+        // in the data directory or in the hot tier that the directory names.
+        self.node_users().add_if_data(&name_of(&directory));
         let next = locate(Some(&directory), name, libc::O_NOFOLLOW)?;
         let found = next.metadata()?;
         if !found.is_symlink() {
@@ -236,11 +238,13 @@ impl Guard {
         if found.dev() == self.proc_device {
             return locate(Some(&directory), name, 0);
         }
-        followed.count += 1;
-        if followed.count > LINKS_MAX {
+        followed.owners.push(found.uid());
+        if followed.owners.len() > LINKS_MAX {
             return Err(io::Error::from_raw_os_error(libc::ELOOP));
         }
-        if !self.trusts(found.uid(), &directory.metadata()?) {
+        if Some(found.uid()) != self.caller
+            && self.node_users().may_have_planted(found.uid(), &directory.metadata()?)
+        {
             followed.doubtful.push((found, fs::read_link(name_of(&next))?));
         }
         let content = link_content(&next)?;
@@ -248,8 +252,8 @@ impl Guard {
     }
 }
 
-fn is_sticky(directory: &Metadata) -> bool {
-    directory.mode() & libc::S_ISVTX != 0
+fn start_of(path: &Path) -> io::Result<File> {
+    locate(None, OsStr::new(if path.is_absolute() { "/" } else { "." }), 0)
 }
 
 /// Whether the mode of `file` lets the owner of `link` read it.
@@ -293,12 +297,14 @@ fn link_content(link: &File) -> io::Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{DirBuilderExt, lchown, symlink};
+    use std::os::unix::fs::{DirBuilderExt, PermissionsExt, lchown, symlink};
 
     use super::*;
     use crate::disk::test_directory::TestDirectory;
+    use quorate_journal::state::node_state::NODE_STATE_NAME;
 
     const USER: u32 = 4321;
+    const OPERATOR: u32 = 4400;
 
     /// The user's directories `own` and `roots/disk`, and root's `roots` and `data`. Each has a file.
     fn host() -> Option<TestDirectory> {
@@ -322,6 +328,19 @@ mod tests {
         lchown(path, Some(owner), None).unwrap();
     }
 
+    /// Knows that the node has `own` as its data directory.
+    fn guard_of_node(top: &TestDirectory) -> Guard {
+        let guard = Guard::default();
+        guard.distrust_node(&top.path().join("own")).unwrap();
+        guard
+    }
+
+    fn directory(path: &Path, owner: u32, mode: u32) {
+        fs::create_dir(path).unwrap();
+        lchown(path, Some(owner), None).unwrap();
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    }
+
     #[test]
     fn users_link_leads_only_to_that_users_files_or_to_a_data_directory() {
         let Some(top) = host() else { return };
@@ -338,21 +357,68 @@ mod tests {
             ("roots/j", "file", USER, "roots/j", true),
         ] {
             link(&top.path().join(name), content, owner);
-            let read = Guard::default().resolve(&top.path().join(path)).and_then(fs::read);
+            let read = guard_of_node(&top).resolve(&top.path().join(path)).and_then(fs::read);
             assert_eq!(read.is_ok(), is_followed, "{path}: {read:?}");
         }
     }
 
     #[test]
-    fn links_of_the_operator_and_of_bystanders_are_followed() {
+    fn link_of_the_caller_of_sudo_is_followed() {
         let Some(top) = host() else { return };
         let path = top.path().join("own/link");
         link(&path, "../roots", USER);
-        assert!(Guard { caller: Some(USER), ..Guard::default() }.resolve(&path).is_ok());
-        for (data, is_followed) in [(Path::new("/absent"), true), (path.as_path(), false)] {
+        assert!(Guard { caller: Some(USER), ..guard_of_node(&top) }.resolve(&path).is_ok());
+    }
+
+    #[test]
+    fn operators_link_is_followed_except_in_a_public_directory() {
+        let Some(top) = host() else { return };
+        for (name, owner, mode, is_followed) in [
+            ("home", OPERATOR, 0o755, true),
+            ("team", ROOT, 0o2775, true),
+            ("sticky", ROOT, 0o3775, true),
+            ("tmp", ROOT, 0o1777, false),
+        ] {
+            directory(&top.path().join(name), owner, mode);
+            let path = top.path().join(name).join("link");
+            link(&path, "../roots", OPERATOR);
+            for guard in [Guard::default(), guard_of_node(&top)] {
+                assert_eq!(guard.resolve(&path).is_ok(), is_followed, "{name}");
+            }
+        }
+    }
+
+    #[test]
+    fn data_on_the_way_shows_the_nodes_user_and_not_the_owner_of_a_link_to_it() {
+        let Some(top) = host() else { return };
+        let at = |name| top.path().join(name);
+        fs::write(at("own").join(NODE_STATE_NAME), "").unwrap();
+        link(&at("own/lock"), "../roots/file", USER);
+        link(&at("roots/disk/hot"), "../file", USER);
+        directory(&at("home"), OPERATOR, 0o755);
+        link(&at("home/node"), "../own", OPERATOR);
+        link(&at("home/backups"), "../roots", OPERATOR);
+        let configured = Guard::default();
+        configured.distrust_node(&at("home/node")).unwrap();
+        for guard in [Guard::default(), configured] {
+            assert!(guard.resolve(&at("home/node/lock")).is_err());
+            assert!(guard.resolve(&at("roots/disk/hot")).is_err());
+            assert!(guard.resolve(&at("home/backups")).is_ok());
+        }
+    }
+
+    #[test]
+    fn user_who_has_removed_or_redirected_the_data_is_still_distrusted() {
+        let Some(top) = host() else { return };
+        let at = |name| top.path().join(name);
+        link(&at("own/redirected"), "../roots", USER);
+        directory(&at("volume"), ROOT, 0o2775);
+        for data in ["own/removed", "own/redirected", "volume"] {
             let guard = Guard::default();
-            guard.narrow(data);
-            assert_eq!(guard.resolve(&path).is_ok(), is_followed);
+            // An earlier node of the same host must not hide this one.
+            guard.distrust_node(&at("data")).unwrap();
+            guard.distrust_node(&at(data)).unwrap();
+            assert!(guard.resolve(&at("own/redirected")).is_err(), "{data}");
         }
     }
 

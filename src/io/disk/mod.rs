@@ -8,6 +8,8 @@ pub(super) mod file_system;
 pub mod files;
 pub mod host_files;
 pub mod links;
+#[doc(hidden)]
+pub mod node_users;
 pub mod ownership;
 pub mod read_only;
 pub(super) mod recyclable;

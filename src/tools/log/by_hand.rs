@@ -15,6 +15,7 @@ use quorate_base::frame::Predecessor;
 use quorate_base::frame::run::is_inner;
 use quorate_base::types::{Commit, Incarnation, Position, Sequence};
 use quorate_io::disk::files::{DiskError, DiskFile, FileDisk, boot_id};
+use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::LogReader;
 use quorate_io::memory::hot_tier::{HotTierSettings, MappedHotTier, told_tier};
@@ -285,6 +286,7 @@ impl Dead {
             return Err(Failure::usage("expected a node's data directory").at(path));
         }
         let disk = if target.apply {
+            links::distrust_node(path);
             let disk = FileDisk::open(path).map_err(|error| in_use(&error))?;
             // List the files again, now that the lock keeps them from changing.
             reader.refresh().map_err(|error| refused(&error))?;

@@ -160,6 +160,49 @@ fn root_follows_the_users_link_to_the_data_but_none_to_its_own_files() {
 }
 
 #[test]
+fn root_follows_the_links_of_operators_with_or_without_a_configuration() {
+    let Some(group) = unprivileged_group() else { return };
+    assert_runs_as_user(&group);
+    let at = |name: &str| group.path().join(name).to_str().unwrap().to_owned();
+    create_directory(at("disk").as_ref(), (0, 2000, 0o2775));
+    create_directory(at("home").as_ref(), (1001, 1001, 0o755));
+    for (target, name, owner) in
+        [("disk", "home/backups", 1001), ("disk/monday", "disk/latest", 1002)]
+    {
+        symlink(at(target), at(name)).unwrap();
+        lchown(at(name), Some(owner), None).unwrap();
+    }
+    // As from cron, without the variable that names the caller of `sudo`.
+    let as_root = |args: &[&str]| run(quorate().env_remove("SUDO_UID").args(args));
+    let config = group.nodes[0].file.to_str().unwrap();
+    as_root(&["backup", "--config", config, "--to", &at("home/backups/monday")]);
+    as_root(&["log", "verify", &at("home/backups/monday")]);
+    as_root(&["log", "dump", &at("home/backups/latest")]);
+    as_root(&["recover", "--config", config, "--from", &at("disk/latest"), "--yes"]);
+}
+
+#[test]
+fn log_tool_distrusts_the_owner_of_the_data_that_it_is_given() {
+    let Some(group) = unprivileged_group() else { return };
+    assert_runs_as_user(&group);
+    let file = group.path().join("roots-file");
+    fs::write(&file, "untouched").unwrap();
+    let lock = group.data(0).join("lock");
+    fs::remove_file(&lock).unwrap();
+    link(&file, &lock);
+    for hides_state in [false, true] {
+        if hides_state {
+            fs::remove_file(group.data(0).join("node.state")).unwrap();
+        }
+        let mut index = quorate();
+        index.args(["log", "index", "rebuild", "--apply"]).arg(group.data(0));
+        let said = err(&index.output().unwrap());
+        assert!(said.contains("root does not follow"), "{said}");
+        assert_eq!(fs::read_to_string(&file).unwrap(), "untouched");
+    }
+}
+
+#[test]
 fn root_uses_no_key_socket_or_directory_of_its_own_that_the_nodes_user_names() {
     let Some(group) = unprivileged_group() else { return };
     assert_runs_as_user(&group);
