@@ -326,7 +326,7 @@ impl PolledClient {
 
     fn submit(
         &mut self,
-        queue: impl FnOnce(&mut UdpClient) -> Result<Request, Refusal>,
+        queue: impl Fn(&mut UdpClient) -> Result<Request, Refusal>,
     ) -> Result<Request, Refusal> {
         let mut session = self.session.lock();
         // Bounds the answers that the thread stores for a program that only sends.
@@ -334,7 +334,12 @@ impl PolledClient {
         if stored > 0 && stored + session.host.client.unanswered() >= self.in_flight_max {
             return Err(Refusal::BackPressured);
         }
-        let request = queue(&mut session.host);
+        let mut request = queue(&mut session.host);
+        if request == Err(Refusal::NO_DEADLINES) {
+            // The leader's notice of a finalized upgrade may have arrived since the last poll.
+            session.poll(None);
+            request = queue(&mut session.host);
+        }
         self.seemed_closed = session.state() != ClientState::Open;
         let request = request?;
         if let Request::Command(number) = request {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{AdminClient, AdminError};
 use super::group::GroupStatus;
-use super::protocol::views::Accepted;
+use super::protocol::views::{Accepted, CounterStatus};
 use super::protocol::{Refusal, Request, Route};
 use quorate_base::frame::levels::LEVEL_5;
 
@@ -146,8 +146,8 @@ impl AdminClient<'_> {
         self.accept(reply)
     }
 
-    /// Finalizes the upgrade, and waits until this node has applied the switch. It also waits for a
-    /// leader and for members that do not respond.
+    /// Finalizes the upgrade, and waits until this node and the leader have applied the switch. It also
+    /// waits for a leader and for members that do not respond.
     pub fn finalize_upgrade(self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
         let begin = Instant::now();
         let (mut send_at, mut refusal, mut may_be_stored) = (begin, None, false);
@@ -168,8 +168,25 @@ impl AdminClient<'_> {
                 return Err(in_doubt(why, may_be_stored));
             }
         }
+        // Clients learn the level from the leader, which may apply the switch after this node.
+        while self.leaders_level().is_some_and(|level| level < own.feature_level) {
+            if begin.elapsed() >= timeout {
+                return Err(AdminError::TimedOut(format!(
+                    "the upgrade is finalized, but after {} s the leader has not applied that \
+                     entry, so clients cannot use the new features yet; run the command again",
+                    timeout.as_secs()
+                )));
+            }
+            sleep(POLL_INTERVAL);
+        }
         // Only the answer matters here, so a leader that has just failed is no error.
         Ok(self.upgrade_status().ok().filter(|all| all.state == own.state).unwrap_or(own))
+    }
+
+    /// The level that the leader has applied, if it can be asked. A later leader applies the switch
+    /// before it serves any client.
+    fn leaders_level(self) -> Option<u64> {
+        self.try_leader::<CounterStatus>(&Request::Status).ok()??.counters.feature_level
     }
 
     /// A node of an older release takes the request for that of its own, earlier upgrade.
@@ -242,7 +259,7 @@ fn unfinished(status: &UpgradeStatus, timeout: Duration) -> AdminError {
 mod tests {
     use std::io;
     use std::path::Path;
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
     use serde_json::{Value, json};
 
@@ -289,6 +306,33 @@ mod tests {
         fn address(&self) -> &Path {
             Path::new("admin.sock")
         }
+    }
+
+    /// A follower that has applied level 8. Its leader has too, after this many more requests for its status.
+    #[derive(Debug)]
+    struct AheadOfLeader(AtomicU64);
+
+    impl AdminChannel for AheadOfLeader {
+        fn send_within(&self, request: &Request, route: Route, _: Duration) -> io::Result<Value> {
+            let lags = *request == Request::Status
+                && matches!(route, Route::Leader)
+                && self.0.fetch_sub(1, Ordering::Relaxed) > 1;
+            let words = json!({"feature_level": if lags { 7 } else { 8 }});
+            Ok(json!({"state": "finalized", "feature_level": 8, "words": words}))
+        }
+
+        fn address(&self) -> &Path {
+            Path::new("admin.sock")
+        }
+    }
+
+    #[test]
+    fn finalizing_waits_until_the_leader_has_applied_the_switch() {
+        let node = AheadOfLeader(AtomicU64::new(4));
+        let early = AdminClient(&node).finalize_upgrade(Duration::ZERO);
+        assert!(matches!(early, Err(AdminError::TimedOut(_))), "{early:?}");
+        AdminClient(&node).finalize_upgrade(30 * RETRY_INTERVAL).unwrap();
+        assert_eq!(node.0.into_inner(), 0);
     }
 
     #[test]

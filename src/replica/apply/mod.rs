@@ -23,6 +23,7 @@ use self::output::OutputTap;
 use self::pause::Pause;
 use self::rest::Rest;
 use self::versions::Checkpoints;
+use super::cluster::feature_level::raises_level;
 use super::core::{Core, Now, Work};
 use super::leader::cluster_stop::stops_group;
 use quorate_base::frame::expiry::Expiry;
@@ -211,6 +212,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 } else if kind == Kind::GroupSetting {
                     set = true;
                     last = stops_group(payload).then_some((sequence, term));
+                    if leads && raises_level(payload) {
+                        // Every datagram shows the level, but an idle client would get none.
+                        self.clients.channels.acknowledge_all(now.at);
+                    }
                     if self.controls_changed() || self.limits_changed() {
                         pause_at = at; // report each change separately
                     }

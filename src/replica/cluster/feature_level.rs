@@ -2,12 +2,12 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::LEVEL_4;
-use quorate_base::frame::output::LevelRecord;
+use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
 use quorate_base::types::Leadership;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -19,6 +19,12 @@ pub(crate) struct Levels {
     pub(crate) founding: u64,
     /// The leadership and level of the last switch that this node appended.
     appended: Option<(Leadership, u64)>,
+}
+
+/// Whether the payload of a cluster setting is a switch of the feature level.
+pub(crate) fn raises_level(payload: &[u8]) -> bool {
+    LevelRecord::ref_from_prefix(payload)
+        .is_ok_and(|(record, _)| record.setting.key.get() == SETTING_FEATURE_LEVEL)
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {

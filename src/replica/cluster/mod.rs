@@ -2,7 +2,7 @@
 //! the feature level, the limits, the edge locations, and operators' commands for FIX sessions.
 
 pub mod designated_primary;
-mod feature_level;
+pub(crate) mod feature_level;
 pub mod fix_sessions;
 pub mod history;
 mod limits;

@@ -247,6 +247,17 @@ impl ChannelTable {
             self.dirty.push_back(channel.0);
         }
     }
+    /// Makes the next [`ChannelTable::transmit_due`] send a datagram on each channel, also on an idle one.
+    #[cold]
+    pub fn acknowledge_all(&mut self, now: Nanos) {
+        for number in 0..self.channels.len() as u32 {
+            let slot = &mut self.channels[number as usize];
+            if slot.state == ChannelState::Open && !slot.route.is_carried() {
+                slot.end.acknowledge_now();
+                self.reschedule(now, ChannelIndex(number));
+            }
+        }
+    }
     /// Closes all channels, for example when this node stops being the leader.
     pub fn close_all(&mut self) {
         self.ready.clear();

@@ -3,7 +3,7 @@
 use std::fs;
 
 use quorate::Client;
-use quorate::client::ClientConfig;
+use quorate::client::{ClientConfig, PolledClient, Refusal};
 
 use super::Fixture;
 use crate::group::{PATIENCE, err};
@@ -36,6 +36,22 @@ fn check_before_and_after_finalizing(name: &str, check: impl Fn(&Fixture)) {
 #[test]
 fn resent_commands_get_their_stored_replies() {
     check_before_and_after_finalizing("echo", Fixture::assert_sessions_resume);
+}
+
+#[test]
+fn connected_clients_can_use_a_deadline_as_soon_as_finalizing_returns() {
+    let fixture = Fixture::unpack(RELEASE, "names", &["node-0.toml"]).start();
+    let mut config = ClientConfig::load(fixture.group.path().join("client.toml")).unwrap();
+    config.timeout = PATIENCE;
+    config.max_age = Some(PATIENCE);
+    let mut polled = PolledClient::new(&config).unwrap();
+    assert!(polled.wait_until_open(PATIENCE).unwrap());
+    let shared: Client = Client::connect_with(config).wait().unwrap();
+    assert_eq!(polled.send(b"early"), Err(Refusal::NO_DEADLINES));
+    assert!(shared.execute(b"early").wait().is_err());
+    fixture.stdout("upgrade finalize --config node-0.toml");
+    polled.send(b"order").unwrap();
+    shared.execute(b"order").wait().unwrap();
 }
 
 #[test]

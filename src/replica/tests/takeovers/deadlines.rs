@@ -124,8 +124,10 @@ fn deadline_is_refused_until_the_upgrade_is_finalized() {
         assert!(Refusal::NO_DEADLINES.to_string().contains("upgrade finalize"));
         rig.world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_8));
         rig.until(|rig| rig.world.nodes[0].core.state.feature_level() == LEVEL_8);
-        assert_eq!(rig.execute(0, &[b"plain"]), [Outcome::Applied]);
-        assert_eq!(rig.users[0].send_before(&[b"late"], PAST), Ok(ClientSequence(2)));
+        // The client is idle, and its next keep-alive is far away.
+        let delivered = rig.world.now.plus(5 * Nanos::MILLISECOND);
+        rig.until(|rig| rig.world.now >= delivered);
+        assert_eq!(rig.users[0].send_before(&[b"late"], PAST), Ok(ClientSequence(1)));
         assert_eq!(rig.outcomes(0, 1), [EXPIRED]);
     }
 }
