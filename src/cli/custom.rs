@@ -147,7 +147,7 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
             }),
         });
         quorate_data::program::set_custom();
-        quorate_data::program::set_version(&version);
+        quorate_runtime::terminal::set_own_version(&version);
         super::run(&|_: &GroupSettings| factory(), handler, messages, &|| {
             Some(Probe::new(Box::new(factory())))
         })

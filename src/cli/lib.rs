@@ -27,6 +27,7 @@ use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;
 use quorate_runtime::terminal::help::{self, Completions, Groups, Manual};
+use quorate_runtime::terminal::own_version;
 use quorate_tools::codec::Codec;
 
 pub use quorate_data::{follow, launcher};
@@ -76,7 +77,8 @@ const GROUPS: Groups = &[
 ///
 /// Exit codes: 0 success, 1 refused or the answer is no, 2 usage or configuration error, 3 failure.
 #[derive(Parser)]
-#[command(name = program::name(), version = program::version(), max_term_width = 100)]
+#[command(name = program::name(), max_term_width = 100)]
+#[command(version = own_version().unwrap_or(env!("CARGO_PKG_VERSION")))]
 #[cfg_attr(
     feature = "fix",
     command(subcommands = quorate_runtime::fix::program::offered_subcommand())
@@ -270,12 +272,5 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         super::Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn version_names_the_program_and_the_release() {
-        quorate_data::program::set_version("2.4.1");
-        let expected = format!("quorate 2.4.1 (quorate {})\n", env!("CARGO_PKG_VERSION"));
-        assert_eq!(super::Cli::command().render_version(), expected);
     }
 }

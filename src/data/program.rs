@@ -17,26 +17,6 @@ use crate::codec::Codec;
 /// the help without arguments.
 static CUSTOM_NAME: OnceLock<String> = OnceLock::new();
 
-/// The version that the program's author has given.
-static OWN_VERSION: OnceLock<String> = OnceLock::new();
-const VERSION_CHARS_MAX: usize = 64;
-
-pub fn set_version(version: &str) {
-    OWN_VERSION.get_or_init(|| version.trim().chars().take(VERSION_CHARS_MAX).collect());
-}
-
-pub fn own_version() -> Option<&'static str> {
-    OWN_VERSION.get().map(String::as_str).filter(|version| !version.is_empty())
-}
-
-/// What `--version` prints after the program's name.
-pub fn version() -> &'static str {
-    const RELEASE: &str = env!("CARGO_PKG_VERSION");
-    static BOTH: OnceLock<String> = OnceLock::new();
-    let Some(own) = own_version() else { return RELEASE };
-    BOTH.get_or_init(|| format!("{own} (quorate {RELEASE})"))
-}
-
 /// Declares that this process runs a service of its own.
 pub fn set_custom() {
     let path = std::env::args_os().next().unwrap_or_default();

@@ -63,5 +63,5 @@ fn ask_bank(
 }
 
 fn main() -> std::process::ExitCode {
-    Program::new(Credit::default).on_keyed_event(ask_bank).main()
+    Program::new(Credit::default).version("1.2.0").on_keyed_event(ask_bank).main()
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
-use quorate_data::program;
 use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::status::Build;
+use quorate_runtime::terminal::own_version;
 
 use super::file::{checksum, checksum_text, edition, own_checksum};
 use super::store::Builds;
@@ -18,7 +18,7 @@ const UNOPTIMISED_DELAY: Duration = Duration::from_secs(30);
 /// Reports the running build. For an installed node, a thread then follows the installed one.
 pub(crate) fn start(builds: Option<Builds>, process: Arc<OwnProcess>) -> io::Result<()> {
     let mut build = Build::default();
-    build.version = program::own_version().map(str::to_owned);
+    build.version = own_version().map(str::to_owned);
     let thread = thread::Builder::new().name("quorate-builds".to_owned());
     if cfg!(debug_assertions) && builds.is_none() {
         process.set_build(build.clone());

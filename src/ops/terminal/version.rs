@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::sync::OnceLock;
 
 /// What `tools/build.rs` knows about the sources. The package `quorate` registers it, so that a new
 /// commit recompiles none of the inner crates.
@@ -14,10 +15,32 @@ pub struct Sources {
 
 inventory::collect!(Sources);
 
-/// The text of `--version`, after the program's name: `0.1.0 (0123456789)`.
+/// The version that the program's author has given.
+static OWN_VERSION: OnceLock<String> = OnceLock::new();
+const VERSION_CHARS_MAX: usize = 64;
+
+/// Records the value of `Program::version`.
+#[doc(hidden)]
+pub fn set_own_version(version: &str) {
+    OWN_VERSION.get_or_init(|| version.trim().chars().take(VERSION_CHARS_MAX).collect());
+}
+
+/// The value of `Program::version`, unless it is empty.
+#[doc(hidden)]
+#[must_use]
+pub fn own_version() -> Option<&'static str> {
+    OWN_VERSION.get().map(String::as_str).filter(|version| !version.is_empty())
+}
+
+/// The text of `--version`, after the program's name: `0.1.0 (0123456789)`, or
+/// `2.4.1 (quorate 0.1.0, 0123456789)` for a program with a version of its own.
 pub(super) fn version() -> String {
-    let number = env!("CARGO_PKG_VERSION");
-    format!("{number} ({})", commit().as_deref().unwrap_or("unknown commit"))
+    let release = env!("CARGO_PKG_VERSION");
+    let commit = commit().unwrap_or_else(|| "unknown commit".to_owned());
+    match own_version() {
+        Some(own) => format!("{own} (quorate {release}, {commit})"),
+        None => format!("{release} ({commit})"),
+    }
 }
 
 /// The abbreviated commit of this build, with `-dirty` if the sources had uncommitted changes.

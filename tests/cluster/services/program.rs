@@ -16,7 +16,7 @@ use quorate::{Ended, Engine, EngineError, NodeError, Service};
 use serde_json::Value;
 
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
-use crate::services::example::LEDGER;
+use crate::services::example::{Example, LEDGER};
 
 use crate::group::polling::wait;
 use crate::services::ledger;
@@ -298,4 +298,16 @@ fn the_program_and_an_engine_continue_alone_by_themselves() {
         engine.request_stop();
         assert_eq!(waiter.join().unwrap(), Ended::Orderly);
     });
+}
+
+#[test]
+fn version_flag_prints_the_programs_own_version_before_the_release() {
+    let release = env!("CARGO_PKG_VERSION");
+    for (program, start) in [
+        (Example("credit"), format!("credit 1.2.0 (quorate {release}, ")),
+        (LEDGER, format!("ledger {release} (")),
+    ] {
+        let printed = out(&program.command().arg("--version").output().unwrap());
+        assert!(printed.starts_with(&start) && printed.ends_with(")\n"), "{printed}");
+    }
 }
