@@ -22,7 +22,7 @@ use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::write_secret;
 use serde_json::json;
 
-use super::names::advice::print_next_steps;
+use super::names::advice::{check_hold, print_next_steps};
 use crate::failure::{Failure, Outcome, print_line};
 
 const WAIT_S: u64 = 10;
@@ -112,6 +112,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 let taken = escape::path(&taken);
                 return Err(Failure::refused(format!("{taken} exists; use --replace")));
             }
+            if *hold_names {
+                // Before any file is written, because a client that restarts would use it at once.
+                check_hold(deadline, names, "nothing was changed")?;
+            }
             std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
             let request = match (replace, hold_names) {
                 (false, _) => Request::Issue,
@@ -122,10 +126,18 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 issue(node, deadline, request, *name, &path(name))
             })
         }
-        Action::Revoke { names, hold_names } => apply_all(node, deadline, names, |name| {
+        Action::Revoke { names, hold_names } => {
             let request = if *hold_names { Request::RevokeAndHold } else { Request::Revoke };
-            Pending::send(node, request(*name), *name, None, format!("revoked {name}"))
-        }),
+            apply_all(node, deadline, names, |name| {
+                Pending::send(node, request(*name), *name, None, format!("revoked {name}"))
+            })?;
+            // Afterwards, because nothing may keep a leaked credential valid.
+            if *hold_names {
+                check_hold(deadline, names, "the revocation is in effect")
+            } else {
+                Ok(())
+            }
+        }
         Action::Grant(grants) => change_grants(node, deadline, grants, true),
         Action::Withdraw(grants) => change_grants(node, deadline, grants, false),
     };

@@ -84,3 +84,40 @@ fn held_names_stop_their_clients_until_an_operator_keeps_or_ends_them() {
     group.wait_for_event(0, "Q-1346");
     group.wait_for_event(0, "Q-1347");
 }
+
+#[test]
+fn hold_that_comes_too_late_fails_and_the_journal_can_still_continue() {
+    const REPLACE: &str = "identity issue --replace --dir DIR alice";
+    const HOLD: &str = "identity issue --replace --hold-names --dir DIR alice";
+
+    let group = Group::start(1, "echo", &[]);
+    let mut command = crate::group::quorate();
+    command.args(["config", "client", "--identity", "alice", "--dir"]).arg(group.path());
+    let written = command.arg("--config").arg(&group.nodes[0].file).output().unwrap();
+    assert!(written.status.success(), "{written:?}");
+    let credential = || std::fs::read(group.path().join("alice.credential")).unwrap();
+    open(&group, "journal").unwrap().0.execute(b"order").wait().unwrap();
+
+    for unheld in ["identity revoke alice", REPLACE] {
+        run(&group, unheld, 0);
+        let before = credential();
+        assert_has(&run(&group, HOLD, 1), "cannot hold 1 session name of alice");
+        assert!(credential() == before, "a restarting client would repeat its journal");
+        run(&group, REPLACE, 0);
+        run(&group, "names keep alice journal", 0);
+        assert_eq!(open(&group, "journal").unwrap().1.last_applied.0, 1);
+    }
+
+    run(&group, REPLACE, 0);
+    assert_has(&run(&group, "identity revoke --hold-names alice", 1), "revocation is in effect");
+    assert!(!run(&group, "identity list", 0).contains("alice"));
+
+    // The row of a finished journal does not stop the hold of a later one, which protects both.
+    run(&group, REPLACE, 0);
+    open(&group, "next").unwrap().0.execute(b"order").wait().unwrap();
+    run(&group, "identity revoke --hold-names alice", 0);
+    run(&group, HOLD, 0);
+    for name in ["journal", "next"] {
+        assert_has(&open(&group, name).unwrap_err().to_string(), "quorate names keep");
+    }
+}

@@ -1,4 +1,5 @@
-//! Says what has become of the session names of credentials that were replaced or revoked.
+//! Says what has become of the session names of credentials that were replaced or revoked, and
+//! whether `--hold-names` can still protect them.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,45 @@ use quorate_data::admin::Admin;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Route;
-use quorate_runtime::admin::session_names::RowState;
+use quorate_runtime::admin::session_names::{ListedName, RowState};
 use quorate_runtime::terminal::complain;
 
 use super::table::NameTable;
 use crate::failure::Failure;
+
+/// Fails if `--hold-names` protects no name of an identity whose names will start again at 0.
+///
+/// Only the change that ends a credential can suspend its names. But one suspended name stops all
+/// names of its identity, so the answer is the same before and after a change with the flag.
+/// `outcome` says what the command has done.
+pub(crate) fn check_hold(
+    deadline: &Deadline,
+    identities: &[IdentityName],
+    outcome: &str,
+) -> Result<(), Failure> {
+    if Admin(deadline).status()?.controls.expired_names.is_none() {
+        return Ok(()); // no name has a known owner, and `print_next_steps` says so
+    }
+    let table = NameTable::new(deadline, Route::Leader);
+    // A row without a command ends with its session.
+    let is_unheld = |row: &ListedName| row.last > 0 && row.state == RowState::Retired;
+    let is_held = |row: &ListedName| row.last > 0 && row.state != RowState::Retired;
+    let retired = table.retired()?;
+    for &identity in identities {
+        let is_own = |row: &&ListedName| row.identity.as_deref() == Some(identity.as_str());
+        let count = retired.iter().filter(is_own).filter(|row| is_unheld(row)).count();
+        if count > 0 && !table.list(Some(identity))?.iter().filter(is_own).any(is_held) {
+            return Err(Failure::refused(format!(
+                "cannot hold {} of {identity}, because an earlier credential ended without \
+                 --hold-names; {outcome}. To continue a journal, stop its client, run `quorate \
+                 identity issue --replace {identity}` and `quorate names keep {identity} NAME...`, \
+                 and only then start the client. End the other names with `quorate names end`",
+                counted(count, "session name")
+            )));
+        }
+    }
+    Ok(())
+}
 
 /// Prints to standard error. The credentials have changed already, so a failure is only a warning.
 pub(crate) fn print_next_steps(deadline: &Deadline, identities: &[IdentityName]) {
