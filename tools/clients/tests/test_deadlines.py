@@ -69,6 +69,53 @@ def test_asyncio_fixes_the_deadline_at_the_call(ledger, clock, strict_order):
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("strict_order", [False, True])
+def test_fixed_deadline_replaces_the_configured_age_and_ignores_the_clients_clock(sequencer, clock, strict_order):
+    past = time.time_ns() - 10**9
+    future = time.time_ns() + HOUR_S * 10**9
+    with quorate.Client(config(sequencer, max_age=HOUR_S, strict_order=strict_order)) as client:
+        for call in (
+            lambda at: client.execute(b"order", deadline_ns=at),
+            lambda at: client.send(b"order", deadline_ns=at).result(),
+            lambda at: client.submit(b"order", deadline_ns=at).result(),
+            lambda at: client.submit_many([b"one", b"two"], deadline_ns=at)[1].result(),
+            lambda at: client.execute_batch([b"one", b"two"], deadline_ns=at),
+        ):
+            raised(CommandExpiredError, call, past)
+            raised(CommandExpiredError, call, 0)
+            assert call(future) and call(2**64 - 1)
+
+    async def main():
+        async with await quorate.AsyncClient.connect(config(sequencer, strict_order=strict_order)) as client:
+            for pending in [
+                client.execute(b"order", deadline_ns=past),
+                client.execute_batch([b"order"], deadline_ns=past),
+                *client.submit_many([b"order"], deadline_ns=past),
+                await client.send(b"order", deadline_ns=past),
+            ]:
+                with pytest.raises(CommandExpiredError):
+                    await pending
+            assert await client.execute(b"order", deadline_ns=future)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("error", "arguments"),
+    [
+        (quorate.InvalidError, {"deadline_ns": -1}),
+        (quorate.InvalidError, {"deadline_ns": 2**64}),
+        (quorate.InvalidError, {"deadline_ns": 1, "max_age": 1}),
+        (TypeError, {"deadline_ns": 1.8e9}),
+    ],
+)
+def test_invalid_deadline_is_refused_and_stops_a_strict_client(sequencer, error, arguments):
+    with quorate.Client(config(sequencer, strict_order=True)) as client:
+        with pytest.raises(error, match="deadline_ns"):
+            client.execute(b"order", **arguments)
+        raised(quorate.StoppedError, client.execute, b"next")
+
+
 def test_standby_learns_that_a_command_has_expired(sequencer, clock):
     with quorate.Gateway(config(sequencer, max_age=HOUR_S)) as gateway:
         primary, _ = gateway.open_session("deadlines")

@@ -50,19 +50,23 @@ class AsyncClient:
         """See `Client.take_over`."""
         return await cls(Client._unconnected(config))._take_over(ticket)
 
-    def execute(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> asyncio.Future[Any]:
+    def execute(
+        self, command: object, *, timeout: float | None = None, max_age: float | None = None, deadline_ns: int | None = None
+    ) -> asyncio.Future[Any]:
         """Sends a command. The future raises as `Pending.result` does."""
-        return self.submit(command, timeout=timeout, max_age=max_age)._future()
+        return self.submit(command, timeout=timeout, max_age=max_age, deadline_ns=deadline_ns)._future()
 
-    def submit(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> AsyncPending:
+    def submit(
+        self, command: object, *, timeout: float | None = None, max_age: float | None = None, deadline_ns: int | None = None
+    ) -> AsyncPending:
         """Like `execute`, for a reply that must survive a cancellation or a timeout of the wait."""
-        deadline_ns = self._client._deadline(max_age)
+        deadline_ns = self._client._deadline(max_age, deadline_ns)
         self._flush()
         return self._submit(command, timeout, deadline_ns)
 
     @coroutine_method
     def send(
-        self, command: object, *, timeout: float | None = None, max_age: float | None = None
+        self, command: object, *, timeout: float | None = None, max_age: float | None = None, deadline_ns: int | None = None
     ) -> Coroutine[Any, Any, AsyncPending]:
         """Like `submit`, but first waits for room in the queue, so that a loop is slowed to the pace of the cluster.
 
@@ -73,7 +77,7 @@ class AsyncClient:
         `execute`, therefore queues it first, and a cancellation then no longer recalls it.
         """
         client = self._client
-        deadline_ns = client._deadline(max_age)
+        deadline_ns = client._deadline(max_age, deadline_ns)
         if not client._is_strict:
             return self._send_unordered(command, timeout, deadline_ns)
         place = AsyncPlace(lambda: self._submit(command, timeout, deadline_ns))
@@ -88,10 +92,15 @@ class AsyncClient:
         return self._submit(command, timeout, deadline_ns)
 
     def submit_many(
-        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+        self,
+        commands: Iterable[object],
+        *,
+        timeout: float | None = None,
+        max_age: float | None = None,
+        deadline_ns: int | None = None,
     ) -> list[AsyncPending]:
         """Like `submit` for each command, but faster. Commands beyond the queue's 64 MiB end as not sent."""
-        deadline_ns = self._client._deadline(max_age)
+        deadline_ns = self._client._deadline(max_age, deadline_ns)
         self._flush()
         with self._client._sending:
             convert = self._held.converter("command")
@@ -99,16 +108,26 @@ class AsyncClient:
         return self._enqueue(request)
 
     def execute_batch(
-        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+        self,
+        commands: Iterable[object],
+        *,
+        timeout: float | None = None,
+        max_age: float | None = None,
+        deadline_ns: int | None = None,
     ) -> asyncio.Future[list[Any]]:
         """See `Client.execute_batch`."""
-        return self.submit_batch(commands, timeout=timeout, max_age=max_age)._future()
+        return self.submit_batch(commands, timeout=timeout, max_age=max_age, deadline_ns=deadline_ns)._future()
 
     def submit_batch(
-        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+        self,
+        commands: Iterable[object],
+        *,
+        timeout: float | None = None,
+        max_age: float | None = None,
+        deadline_ns: int | None = None,
     ) -> AsyncPending:
         """Queues a transaction, as `submit` queues a command."""
-        deadline_ns = self._client._deadline(max_age)
+        deadline_ns = self._client._deadline(max_age, deadline_ns)
         self._flush()
         with self._client._sending:
             convert = self._held.converter("command")

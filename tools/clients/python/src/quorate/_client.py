@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import operator
 import time
 from collections.abc import Callable, Iterable, Iterator
 from ctypes import c_size_t
@@ -49,7 +50,8 @@ class Client:
     seconds, and None selects the one in the configuration, or no timeout in a named session.
 
     A `max_age` replaces that of the configuration for one call, and `math.inf` means no deadline. It counts from
-    the call, so it includes any wait for room or for the schema.
+    the call, so it includes any wait for room or for the schema. In its place, `deadline_ns` gives a fixed
+    deadline in nanoseconds since 1970, as `time.time_ns` counts them. It suits an order from a journal.
 
     Bytes are sent as they are, and get bytes back. Any other value, such as a dictionary or a dataclass, is
     converted by the schema of a typed service, and so is its reply. Submitting the first such value waits for the
@@ -91,12 +93,14 @@ class Client:
         """
         return cls._unconnected(config)._take_over(ticket)
 
-    def execute(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> Any:
+    def execute(
+        self, command: object, *, timeout: float | None = None, max_age: float | None = None, deadline_ns: int | None = None
+    ) -> Any:
         """Sends a command and returns the service's reply. Raises as `Pending.result` does.
 
         To get the reply after an interruption, use `submit`.
         """
-        deadline_ns = self._deadline(max_age)
+        deadline_ns = self._deadline(max_age, deadline_ns)
         self._flush()
         if type(command) is bytes and timeout is None and deadline_ns is None:
             return BYTES.result(Handle("pending", "shared_send", usable(self._handle, "client"), command, len(command), 0))
@@ -104,13 +108,15 @@ class Client:
             request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout), deadline_ns)
         return self._call(request)
 
-    def send(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> Pending:
+    def send(
+        self, command: object, *, timeout: float | None = None, max_age: float | None = None, deadline_ns: int | None = None
+    ) -> Pending:
         """Like `submit`, but first waits for room in the queue, so that a loop is slowed to the pace of the cluster.
 
         Raises NotSentError if there is no room within `timeout`, which then applies to the command afresh.
         Under `strict_order` it keeps its place while it waits: another thread's later command queues it first.
         """
-        deadline_ns = self._deadline(max_age)
+        deadline_ns = self._deadline(max_age, deadline_ns)
         if self._is_strict:
             usable(self._handle, "client")
             self._prepare(command, timeout)
@@ -124,9 +130,11 @@ class Client:
                 self._call(Request(Kind.ROOM, timeout=timeout))
         return self._submit(command, timeout, deadline_ns)
 
-    def submit(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> Pending:
+    def submit(
+        self, command: object, *, timeout: float | None = None, max_age: float | None = None, deadline_ns: int | None = None
+    ) -> Pending:
         """Queues a command, so that many can be in flight. It waits only while a backlog of 32 MiB shrinks."""
-        return self._submit(command, timeout, self._deadline(max_age))
+        return self._submit(command, timeout, self._deadline(max_age, deadline_ns))
 
     def _submit(self, command: object, timeout: float | None, deadline_ns: int | None) -> Pending:
         self._flush()
@@ -134,10 +142,15 @@ class Client:
         return self._send(self._results, Pending, command, timeout, deadline_ns)
 
     def submit_many(
-        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+        self,
+        commands: Iterable[object],
+        *,
+        timeout: float | None = None,
+        max_age: float | None = None,
+        deadline_ns: int | None = None,
     ) -> list[Pending]:
         """Like `submit` for each command, but faster. Each succeeds or fails alone. An invalid list queues nothing."""
-        return self._submit_many(commands, timeout, self._deadline(max_age))
+        return self._submit_many(commands, timeout, self._deadline(max_age, deadline_ns))
 
     def _submit_many(self, commands: Iterable[object], timeout: float | None, deadline_ns: int | None) -> list[Pending]:
         self._flush()
@@ -157,16 +170,26 @@ class Client:
         return self._enqueue(self._results, Pending, request)
 
     def execute_batch(
-        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+        self,
+        commands: Iterable[object],
+        *,
+        timeout: float | None = None,
+        max_age: float | None = None,
+        deadline_ns: int | None = None,
     ) -> list[Any]:
         """Sends commands as one transaction, and returns their replies. A rejection rolls all of them back."""
-        return list(self.submit_batch(commands, timeout=timeout, max_age=max_age).result())
+        return list(self.submit_batch(commands, timeout=timeout, max_age=max_age, deadline_ns=deadline_ns).result())
 
     def submit_batch(
-        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+        self,
+        commands: Iterable[object],
+        *,
+        timeout: float | None = None,
+        max_age: float | None = None,
+        deadline_ns: int | None = None,
     ) -> Pending:
         """Queues a transaction, as `submit` queues a command."""
-        deadline_ns = self._deadline(max_age)
+        deadline_ns = self._deadline(max_age, deadline_ns)
         self._flush()
         with self._sending:
             convert = self._converter("command", timeout)
@@ -341,8 +364,11 @@ class Client:
             with self._sending:
                 self._line.flush(self._report_unsent)
 
-    def _deadline(self, max_age: float | None) -> int | None:
+    def _deadline(self, max_age: float | None, deadline_ns: int | None) -> int | None:
         """Fixes the deadline of a call. The library cannot, because the command may wait before it gets there."""
+        if deadline_ns is not None:
+            with self._sending:
+                return _fixed_deadline(deadline_ns, max_age)
         age_ns = self._max_age_ns
         if max_age is not None:
             with self._sending:
@@ -454,6 +480,19 @@ class _Sending:
     def __exit__(self, failure: object, *details: object) -> None:
         if failure is not None:
             self._client._report_unsent()
+
+
+def _fixed_deadline(deadline_ns: int, max_age: float | None) -> int:
+    if max_age is not None:
+        raise InvalidError("max_age and deadline_ns are both given; pass only one of them")
+    try:
+        # A float is probably in seconds, and every command would expire.
+        checked = operator.index(deadline_ns)
+    except TypeError:
+        raise TypeError(f"deadline_ns is {deadline_ns!r}; it must be an integer of nanoseconds since 1970") from None
+    if not 0 <= checked <= _native.UINT64_MAX:
+        raise InvalidError(f"deadline_ns is {checked}; it must be from 0 to {_native.UINT64_MAX}")
+    return checked
 
 
 def _view(handle: Handle | None, request: Request) -> Handle:

@@ -43,7 +43,7 @@ class RejectedError(Error):
 
 
 class CommandExpiredError(RejectedError):
-    """The leader did not log the command within its `max_age`, so it is never applied.
+    """The leader did not log the command within its `max_age` or by its `deadline_ns`, so it is never applied.
 
     It has used its number, and does not stop a client with `strict_order`.
     """

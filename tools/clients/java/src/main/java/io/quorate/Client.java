@@ -43,8 +43,8 @@ public final class Client implements AutoCloseable {
   /** It is 0 for the native client's own timeout, which is unlimited in a named session. */
   private final long timeoutNanos;
 
-  /** It is 0 if commands have no deadline. */
-  private final long maxAgeNanos;
+  /** Asked at each call, before any wait for room. */
+  private final Deadline deadline;
 
   /** Shared by all views of the session, which is released when this becomes unreachable. */
   private final Owner owner;
@@ -62,10 +62,10 @@ public final class Client implements AutoCloseable {
     }
   }
 
-  private Client(Session session, long timeoutNanos, long maxAgeNanos, Owner owner) {
+  private Client(Session session, long timeoutNanos, Deadline deadline, Owner owner) {
     this.session = session;
     this.timeoutNanos = timeoutNanos;
-    this.maxAgeNanos = maxAgeNanos;
+    this.deadline = deadline;
     this.owner = owner;
   }
 
@@ -196,7 +196,8 @@ public final class Client implements AutoCloseable {
   private static Client create(Config config, Function<Long, Session> start, boolean isStrict)
       throws InterruptedException {
     Session session = config.create(start, Session::release);
-    return new Client(session, 0, config.maxAgeNanos(), new Owner(session, config, isStrict));
+    Deadline deadline = Deadline.after(config.maxAgeNanos());
+    return new Client(session, 0, deadline, new Owner(session, config, isStrict));
   }
 
   /** Makes the first request, and releases the client if that fails. */
@@ -232,27 +233,25 @@ public final class Client implements AutoCloseable {
 
   /** Returns a view of the same session with another timeout. Closing either closes both. */
   public Client withTimeout(Duration timeout) {
-    return new Client(session, Waits.positiveNanos(timeout), maxAgeNanos, owner);
+    return new Client(session, Waits.positiveNanos(timeout), deadline, owner);
   }
 
   /** Like {@link #withTimeout}, for a view with another {@link Config#withMaxAge age limit}. */
   public Client withMaxAge(Duration maxAge) {
-    return new Client(session, timeoutNanos, Waits.positiveNanos(maxAge), owner);
+    return new Client(session, timeoutNanos, Deadline.after(Waits.positiveNanos(maxAge)), owner);
+  }
+
+  /**
+   * Like {@link #withMaxAge}, but all commands of the view have this one deadline, rounded up to a
+   * whole millisecond. It suits an order from a journal, whose age does not count from this call.
+   */
+  public Client withDeadline(Instant deadline) {
+    return new Client(session, timeoutNanos, Deadline.at(deadline), owner);
   }
 
   /** Like {@link #withTimeout}, for a view whose commands have no deadline, as cancels need. */
   public Client withoutMaxAge() {
-    return new Client(session, timeoutNanos, 0, owner);
-  }
-
-  /** Fixes the deadline of a call before any wait for room. It is 0 if there is none. */
-  private long deadlineNanos() {
-    if (maxAgeNanos == 0) {
-      return 0;
-    }
-    Instant now = Instant.now();
-    long nowNanos = now.getEpochSecond() * 1_000_000_000L + now.getNano();
-    return nowNanos + Math.min(maxAgeNanos, Long.MAX_VALUE - nowNanos);
+    return new Client(session, timeoutNanos, Deadline.NONE, owner);
   }
 
   /** Returns a view of the same session that takes and returns JSON, for a typed service. */
@@ -273,7 +272,7 @@ public final class Client implements AutoCloseable {
   /** A command that cannot be encoded leaves a gap, as any other unsent command does. */
   CompletableFuture<Reply> execute(int operation, Supplier<byte[]> encoder, boolean isJson) {
     try {
-      long deadlineNanos = deadlineNanos();
+      long deadlineNanos = deadline.nanos();
       owner.line.flush();
       return submit(operation, encoder.get(), isJson, deadlineNanos, Demand.ANY);
     } catch (RuntimeException | Error notSent) {
@@ -308,7 +307,7 @@ public final class Client implements AutoCloseable {
   CompletableFuture<Reply> send(int operation, Supplier<byte[]> encoder, boolean isJson)
       throws InterruptedException {
     try {
-      long deadlineNanos = deadlineNanos();
+      long deadlineNanos = deadline.nanos();
       return owner.line.send(
           () -> submit(operation, encoder.get(), isJson, deadlineNanos, Demand.ANY),
           () -> submit(Native.ROOM, new byte[0]));

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Future;
@@ -39,6 +40,25 @@ class DeadlineChecks {
       late.forEach(future -> failure(CommandExpiredException.class, future));
       for (Future<Reply> future : timely) {
         assertTrue(future.get().sequence() > 0);
+      }
+    }
+  }
+
+  @Test
+  void fixedDeadlineReplacesTheAgeLimit() throws Throwable {
+    try (Client client = Client.connect(config().withMaxAge(PATIENCE).withStrictOrder(true))) {
+      for (Instant past : List.of(Instant.now().minusSeconds(1), Instant.EPOCH, Instant.MIN)) {
+        Client late = client.withDeadline(past);
+        failure(CommandExpiredException.class, late.execute(ORDER));
+        failure(CommandExpiredException.class, late.send(ORDER));
+        failure(
+            CommandExpiredException.class, late.withTimeout(PATIENCE).executeBatch(List.of(ORDER)));
+        assertTrue(late.withoutMaxAge().execute(ORDER).get().sequence() > 0);
+        assertTrue(late.withMaxAge(PATIENCE).execute(ORDER).get().sequence() > 0);
+      }
+      for (Instant future : List.of(Instant.now().plus(PATIENCE), Instant.MAX)) {
+        Client timely = client.withMaxAge(BRIEF).withDeadline(future);
+        assertTrue(timely.execute(ORDER).get().sequence() > 0);
       }
     }
   }
