@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # The fixtures of release 0.1.6. write-fixtures.sh runs this file.
 # PROGRAMS must hold the examples `payouts`, `router`, `standby_gateway` and `test_tickets` too.
+# The stored fixtures come from the release's `quorate` and `quorate-log`, and from the examples of commit 3bdf92e1, which differs
+# from the release only in its version number. Those examples ran the nodes of `exchange`, `router`, `payouts`, `archive` and `holds`.
 
 echo_and_backup 127.0.31.10 backup-7 127.0.31.11
 
@@ -9,6 +11,8 @@ named() {
   { echo "credential_file = \"$1.credential\""; cat client.toml; } > "$1.toml"
   seq "$3" | standby_gateway primary "$1.toml" "$2"
 }
+
+send_late() { FAKETIME_DONT_FAKE_MONOTONIC=1 backdated quorate send --max-age 1000 --config node-0.toml "$@"; }
 
 # Both the snapshot and the log after it have the plan of a recovery, raised limits, an expired command, and names that were kept,
 # suspended and ended.
@@ -26,7 +30,7 @@ for round in 1 2; do
   client_files
   at 0 set names_max $((round * 10000 + 270000))
   at 0 set events_max $((round * 10000 + 570000))
-  echo late | FAKETIME_DONT_FAKE_MONOTONIC=1 faketime -f -10s quorate send --max-age 1000 --config node-0.toml || [ $? -eq 1 ]
+  echo late | send_late || [ $? -eq 1 ]
   at 0 identity issue "desk-$round"
   for name in kept suspended ended; do named "desk-$round" "$name" $((round + 1)); done
   at 0 identity issue --replace --hold-names "desk-$round"
@@ -35,9 +39,9 @@ for round in 1 2; do
   [ "$round" -eq 2 ] || { at 0 snapshot; at 0 stop; wait; }
 done
 at 0 set expired_names forget
-# A session file with a deadline, whose command has reached no node.
+# A session file whose command has reached no node. Its deadline has passed, whatever the clock of the host that reads it says.
 mkfifo "$work/late"
-at 0 send --session late.session --max-age 2000 --timeout 3 --set transport.shared_memory=false < "$work/late" > "$work/replies" &
+send_late --session late.session --timeout 3 --set transport.shared_memory=false < "$work/late" > "$work/replies" &
 client=$!
 exec {input}> "$work/late"
 echo early >&"$input"
