@@ -37,7 +37,9 @@ struct Costed {
 impl Costed {
     fn new(route: Route, loads: &[(u64, usize)]) -> Self {
         let mut rig = Rig::new(LEVEL_8, Faults::default());
-        loads.iter().for_each(|_| _ = rig.connect(route, Start::Open));
+        for _ in loads {
+            rig.connect(route, Start::Open);
+        }
         rig.world.nodes[0].core.time_batches(clock, true);
         Self { rig, loads: loads.to_vec(), sent: vec![0; loads.len()] }
     }
