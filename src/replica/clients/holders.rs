@@ -6,7 +6,8 @@
 //!
 //! Channel epochs order the holders. A holder is welcomed only with an epoch less than
 //! [`HOLDER_EPOCHS`] above the recorded one, and the next holder must start above that. Thus neither a
-//! replaced client nor a delayed copy of its claim can win the session back.
+//! replaced client nor a delayed copy of its claim can win the session back. The order goes on
+//! across the sessions of one name, so a delayed hello cannot open a name again that has ended.
 //!
 //! Clients before release 0.1.3 send no id, so only their epochs tell them apart. They raise the epoch
 //! by 2^32 when they resume, and again for each refusal with back-pressure until they are welcomed.
@@ -24,6 +25,7 @@ use quorate_base::types::{Nanos, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_machine::service::hash::Fingerprint;
+use quorate_machine::session::Sessions;
 use quorate_stream::channel::claimant::{ClaimKind, Claimant, ID_BIT};
 use quorate_stream::channel::table::ChannelIndex;
 use quorate_stream::transport::datagram::{
@@ -63,6 +65,11 @@ enum Decision {
     },
 }
 
+/// The lowest epoch of a client that follows `other`.
+fn above(other: Option<Holder>) -> u64 {
+    other.map_or(0, |it| it.epoch.saturating_add(TAKEOVER_EPOCHS))
+}
+
 /// `sender` is the hello's client and epoch, and `channel` those of the session's open channel.
 fn decide(
     sender: Holder,
@@ -70,8 +77,6 @@ fn decide(
     holder: Option<Holder>,
     channel: Option<Holder>,
 ) -> Decision {
-    let above =
-        |other: Option<Holder>| other.map_or(0, |it| it.epoch.saturating_add(TAKEOVER_EPOCHS));
     if let Some(holder) = holder.filter(|holder| holder.client == sender.client) {
         let in_range = sender.epoch.saturating_sub(holder.epoch) < HOLDER_EPOCHS;
         return if in_range { Decision::Welcome } else { Decision::Record };
@@ -120,6 +125,15 @@ impl PendingHello {
     /// Only a name lets a client take over a session whose id it does not know.
     pub(super) fn is_named(&self) -> bool {
         self.opens && self.takes_over
+    }
+
+    /// The epoch that this hello must reach, if it may be from a client of the name's last session.
+    /// A client that is still alive repeats it with that epoch.
+    pub(super) fn epoch_to_reopen(&self, sessions: &Sessions) -> Option<u64> {
+        if !self.is_named() {
+            return None;
+        }
+        Some(above(sessions.former_holder(self.nonce))).filter(|least| self.epoch < *least)
     }
 
     /// The hello's client, as a record would name it.

@@ -81,9 +81,9 @@ use quorate_stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind
 use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_FENCED, FLAG_LANE, FLAG_RUNS,
-    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_NAME_KEPT, REFUSE_NAMES_SUSPENDED,
-    REFUSE_OVERLOADED, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
-    WELCOME_HAS_TIMEOUT, WelcomeBody,
+    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT,
+    REFUSE_NAMES_SUSPENDED, REFUSE_OVERLOADED, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody,
+    RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 use quorate_stream::transport::network::{Destination, Network};
 
@@ -445,6 +445,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return self.refuse_claim(now, from, pending.nonce, reason as u32, detail, 0);
             }
             return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
+        }
+        if let Some(epoch) = pending.epoch_to_reopen(self.state.sessions()) {
+            return self.refuse_claim(now, from, pending.nonce, REFUSE_LOW_EPOCH, 0, epoch);
         }
         if let Some(session) = self.state.sessions().find_nonce(pending.nonce) {
             self.welcome(now, session, pending);

@@ -1,6 +1,7 @@
 //! Several clients of one session: fencing, resent commands, and the replies of a takeover.
 
 mod deadlines;
+mod late_hellos;
 
 use super::client_rig::{LOST, Library, Rig, Route, Start, User};
 use super::runs::LOSSY;

@@ -86,6 +86,12 @@ impl Sessions {
         ended.find(|it| it.session == session && it.nonce == nonce).map(|it| it.holder)
     }
 
+    /// The last holder of the latest session with this nonce that has ended recently.
+    #[must_use]
+    pub fn former_holder(&self, nonce: u64) -> Option<Holder> {
+        self.last_holders.0.iter().rev().find(|it| it.nonce == nonce).map(|it| it.holder)
+    }
+
     /// Records a takeover. Returns the session's nonce, or `None` if the session is not open.
     pub(in crate::session) fn set_holder(
         &mut self,
