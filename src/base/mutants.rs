@@ -410,6 +410,9 @@ impl Mutant {
         (Self::TrustFormerLeader, "trust-former-leader", &["one_key"]),
         (Self::ActivityDecides, "activity-decides", &["accepted_loss", "one_history"]),
         (Self::ExpireResent, "expire-resent", &["expired"]),
+        (Self::GrowThroughImage, "grow-through-image", &["assertion"]),
+        (Self::ServeClosedChannel, "serve-closed-channel", &["assertion"]),
+        (Self::ChargeMeanCost, "charge-mean-cost", &["fairness"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

@@ -2,16 +2,19 @@
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::features::{Feature, Overrides, reason_against};
+use crate::seed_campaigns::CAMPAIGNS;
 use crate::{
     Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, HISTORY_STATES, HOST_STATES,
     LIMIT_STATES, Outcome, Plan, SITE_STATES, STATES, STREAM_STATES, Story, TAKE_LONG,
-    UPGRADE_STATES, run, run_edges, run_histories,
+    UPGRADE_STATES, run, run_edges,
 };
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::mutants::Mutant;
@@ -54,10 +57,10 @@ pub struct Args {
     #[arg(long, conflicts_with = "edges")]
     upgrade: bool,
     /// Also raise limits: restart each node with more room, then raise the limits in steps.
-    #[arg(long, conflicts_with_all = ["edges", "lose_quorum", "upgrade", "streams", "histories"])]
+    #[arg(long, conflicts_with_all = ["edges", "streams", "histories"])]
     limits: bool,
     /// Put half of the nodes (6 by default) at a distant standby site, and switch back and forth.
-    #[arg(long, conflicts_with_all = ["edges", "upgrade", "host_faults", "lose_quorum", "story"])]
+    #[arg(long, conflicts_with_all = ["edges", "lose_quorum"])]
     sites: bool,
     /// Follow output streams through pairs of disasters, such as a power loss and a restore.
     #[arg(long, conflicts_with_all = ["edges", "short", "story", "nodes", "faults"])]
@@ -70,6 +73,18 @@ pub struct Args {
     /// Inject only these kinds of faults (comma-separated names).
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<Fault>,
+    /// Give every run these features (comma-separated names).
+    #[arg(long, hide = true, value_delimiter = ',', value_parser = feature, conflicts_with = "edges")]
+    with: Vec<Feature>,
+    /// Draw none of these features (comma-separated names).
+    #[arg(long, hide = true, value_delimiter = ',', value_parser = feature, conflicts_with = "edges")]
+    without: Vec<Feature>,
+    /// Print each failing seed, and go on.
+    #[arg(long, hide = true, conflicts_with = "mutant")]
+    keep_going: bool,
+    /// Print the name and the flags of each campaign that a change must pass.
+    #[arg(long, hide = true, exclusive = true)]
+    campaigns: bool,
     /// Plant this bug and exit with code 1 when a checker detects it. `list` prints each bug with its checkers and story.
     #[arg(long, value_name = "NAME")]
     mutant: Option<String>,
@@ -92,6 +107,12 @@ fn fault(name: &str) -> Result<Fault, String> {
     Fault::named(name).ok_or_else(|| format!("expected one of {}", names()))
 }
 
+fn feature(name: &str) -> Result<Feature, String> {
+    let all = || Feature::ALL.iter().copied();
+    let names = || all().map(Feature::name).collect::<Vec<_>>().join(", ");
+    all().find(|it| it.name() == name).ok_or_else(|| format!("expected one of {}", names()))
+}
+
 fn story(name: &str) -> Result<Story, String> {
     let all = || Story::ALL.iter().chain(Story::APART);
     let names = || all().map(|story| story.name()).collect::<Vec<_>>().join(", ");
@@ -101,14 +122,13 @@ fn story(name: &str) -> Result<Story, String> {
 /// One simulation to run.
 enum Simulation {
     Group(Box<Plan>),
-    Histories(Box<Plan>),
     Edges(EdgePlan),
 }
 
 impl Simulation {
     const fn seed(&self) -> u64 {
         match self {
-            Self::Group(plan) | Self::Histories(plan) => plan.seed,
+            Self::Group(plan) => plan.seed,
             Self::Edges(plan) => plan.seed,
         }
     }
@@ -116,7 +136,6 @@ impl Simulation {
     fn run(&self, text: bool) -> Outcome {
         match self {
             Self::Group(plan) => run(plan, text),
-            Self::Histories(plan) => run_histories(plan, text),
             Self::Edges(plan) => run_edges(plan, text),
         }
     }
@@ -124,7 +143,6 @@ impl Simulation {
     fn without_planted_bug(self) -> Self {
         match self {
             Self::Group(plan) => Self::Group(Box::new(Plan { mutant: None, ..*plan })),
-            Self::Histories(plan) => Self::Histories(Box::new(Plan { mutant: None, ..*plan })),
             Self::Edges(plan) => Self::Edges(EdgePlan { flaw: None, ..plan }),
         }
     }
@@ -136,11 +154,7 @@ impl Args {
             let flaw = self.mutant.as_deref().and_then(EdgeFlaw::named);
             return Simulation::Edges(EdgePlan { flaw, ..EdgePlan::draw(seed) });
         }
-        let mutant = self.mutant.as_deref().and_then(Mutant::named);
-        if self.histories || mutant.is_some_and(Plan::needs_histories) {
-            return Simulation::Histories(Box::new(Plan { mutant, ..Plan::for_histories(seed) }));
-        }
-        Simulation::Group(Box::new(self.plan(seed)))
+        Simulation::Group(Box::new(self.overrides().plan(seed)))
     }
 
     /// The planted bugs, each with the checkers that may detect it.
@@ -151,63 +165,63 @@ impl Args {
         Mutant::ALL.iter().map(|(_, name, checkers)| (*name, *checkers)).collect()
     }
 
-    fn plan(&self, seed: u64) -> Plan {
-        let nodes = self.nodes.map(usize::from);
-        let mutant = self.mutant.as_deref().and_then(Mutant::named);
-        let has_sites = self.sites || mutant.is_some_and(Mutant::needs_sites);
-        let nodes = nodes.or(has_sites.then_some(6));
-        if self.streams || mutant.is_some_and(Plan::needs_streams) {
-            return Plan { mutant, ..Plan::for_streams(seed) };
-        }
-        let ordinary = self.short || nodes.is_some();
-        let story = self.story.or_else(|| mutant.filter(|_| !ordinary).and_then(Story::about));
-        let mut plan = match story {
-            Some(story) => Plan::telling(seed, story),
-            None if self.short => Plan::draw_short(seed, nodes),
-            None => Plan::draw(seed, nodes),
+    /// The features that the flags ask for.
+    fn features(&self) -> Vec<Feature> {
+        let flags = [
+            (self.streams, Feature::Streams),
+            (self.histories, Feature::Histories),
+            (self.short, Feature::Short),
+            (self.sites, Feature::Sites),
+            (self.lose_quorum, Feature::QuorumLoss),
+            (self.host_faults, Feature::HostFaults),
+            (self.upgrade, Feature::Upgrade),
+            (self.limits, Feature::Limits),
+            (self.odd_network, Feature::OddNetwork),
+        ];
+        let flags = flags.into_iter().filter_map(|(is_set, feature)| is_set.then_some(feature));
+        flags.chain(self.with.iter().copied()).collect()
+    }
+
+    pub(crate) fn overrides(&self) -> Overrides {
+        let overrides = Overrides {
+            with: self.features(),
+            without: self.without.iter().copied().collect(),
+            nodes: self.nodes.map(usize::from),
+            story: self.story,
+            faults: Some(self.faults.clone()).filter(|faults| !faults.is_empty()),
+            mutant: None,
         };
-        plan.mutant = mutant;
-        plan.loses_quorum = self.lose_quorum || plan.needs_quorum_loss();
-        if !self.faults.is_empty() {
-            plan.only(&self.faults);
+        match self.mutant.as_deref().and_then(Mutant::named) {
+            Some(mutant) => overrides.searching(mutant),
+            None => overrides,
         }
-        if has_sites {
-            plan = plan.with_sites();
-        }
-        if self.host_faults {
-            plan = plan.with_host_faults();
-        }
-        if self.upgrade || plan.needs_upgrade() {
-            plan = plan.with_upgrade();
-        }
-        if self.limits || plan.needs_rising_limits() {
-            plan = plan.with_rising_limits();
-        }
-        if self.odd_network { plan.on_odd_network() } else { plan }
+    }
+
+    /// Says which two of the requested features cannot meet, if any.
+    fn conflict(&self) -> Option<String> {
+        let all = self.features();
+        let mut pairs = self.with.iter().flat_map(|one| all.iter().map(move |other| (one, other)));
+        pairs.find_map(|(one, other)| {
+            let reason = reason_against(*one, *other)?;
+            Some(format!("--with {}: it cannot meet {}: {reason}", one.name(), other.name()))
+        })
     }
 
     /// The flags that reproduce a run.
     fn flags(&self) -> String {
-        let short = match (self.short, self.edges) {
-            (true, _) => " --short",
-            (_, true) => " --edges",
-            _ if self.streams => " --streams",
-            _ if self.histories => " --histories",
-            _ => "",
-        };
-        let nodes = self.nodes.map(|nodes| format!(" --nodes {nodes}")).unwrap_or_default();
-        let names: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
-        let faults =
-            if names.is_empty() { String::new() } else { format!(" --faults {}", names.join(",")) };
-        let story = self.story.map(|story| format!(" --story {}", story.name()));
-        let lose = if self.lose_quorum { " --lose-quorum" } else { "" };
-        let odd = if self.odd_network { " --odd-network" } else { "" };
-        let host = if self.host_faults { " --host-faults" } else { "" };
-        let upgrade = if self.upgrade { " --upgrade" } else { "" };
-        let limits = if self.limits { " --limits" } else { "" };
-        let sites = if self.sites { " --sites" } else { "" };
-        let story = story.unwrap_or_default();
-        short.to_owned() + &story + &nodes + &faults + lose + odd + host + upgrade + limits + sites
+        let names = |features: &[Feature]| features.iter().map(|it| it.name()).collect::<Vec<_>>();
+        let faults: Vec<_> = self.faults.iter().map(|fault| fault.name()).collect();
+        let values = [
+            ("with", names(&self.features()).join(",")),
+            ("without", names(&self.without).join(",")),
+            ("story", self.story.map(Story::name).unwrap_or_default().to_owned()),
+            ("nodes", self.nodes.map(|nodes| nodes.to_string()).unwrap_or_default()),
+            ("faults", faults.join(",")),
+            ("mutant", self.mutant.clone().unwrap_or_default()),
+        ];
+        let values = values.iter().filter(|(_, value)| !value.is_empty());
+        let flags: Vec<_> = values.map(|(flag, value)| format!(" --{flag} {value}")).collect();
+        flags.concat() + if self.edges { " --edges" } else { "" }
     }
 }
 
@@ -234,7 +248,17 @@ enum Verdict {
 }
 
 pub fn run_campaign(args: &Args) -> u8 {
+    if args.campaigns {
+        CAMPAIGNS.iter().for_each(|it| println!("{} {}", it.name, it.flags(None)));
+        return EXIT_DONE;
+    }
+    if let Some(conflict) = args.conflict() {
+        eprintln!("{conflict}");
+        return EXIT_USAGE;
+    }
     match args.mutant.as_deref() {
+        // The trace of a run with a planted bug is printed like any other.
+        Some(wanted) if args.trace && args.planted().iter().any(|(name, _)| *name == wanted) => {}
         None => {}
         Some("list") => {
             for (name, checkers) in args.planted() {
@@ -259,7 +283,7 @@ pub fn run_campaign(args: &Args) -> u8 {
     }
     eprintln!("seeds {from} to {}", from.saturating_add(args.seeds.saturating_sub(1)));
     let started = Instant::now();
-    let (totals, failure) = campaign(args, from);
+    let (totals, failure) = campaign(args, from..from.saturating_add(args.seeds));
     let missed = totals.missed(args);
     let complete = args.any_coverage || missed.is_empty();
     report(args, &totals, started.elapsed());
@@ -293,29 +317,32 @@ pub fn run_campaign(args: &Args) -> u8 {
 /// error is the exit code for a search that ended in any other way.
 pub(super) fn find_planted_bug(args: &Args, name: &str, checkers: &[&str]) -> Result<u64, u8> {
     let from = args.from.unwrap_or(0);
-    let (totals, failure) = campaign(args, from);
-    let Some(failure) = failure else {
-        println!("{name}: not noticed in {} seeds", totals.seeds);
-        return Err(EXIT_DONE);
-    };
-    let Failure { seed, checker, text } = &failure;
-    println!("{name}: seed {seed}, {text}");
-    if !checkers.contains(&checker.as_str()) {
+    let end = from.saturating_add(args.seeds);
+    let mut next = from;
+    let mut unnoticed = EXIT_DONE;
+    while let (_, Some(Failure { seed, checker, text })) = campaign(args, next..end) {
+        println!("{name}: seed {seed}, {text}");
+        // The same seed must pass without the bug.
+        if let Verdict::Failure(failure) = run_seed(&args.simulation(seed).without_planted_bug()) {
+            println!("{name}: seed {seed} also fails without the planted bug: {}", failure.text);
+            return Err(EXIT_FAILURE);
+        }
+        if checkers.contains(&checker.as_str()) {
+            println!("{name}: noticed by {checker} after {} seeds", seed - from + 1);
+            return Ok(seed);
+        }
+        // A bug may break several properties, and the run ends at the first.
         println!("{name}: {checker} noticed it, not {}", checkers.join(" or "));
-        return Err(EXIT_FAILURE);
+        unnoticed = EXIT_FAILURE;
+        next = seed + 1;
     }
-    // The same seed must pass without the bug.
-    if let Verdict::Failure(failure) = run_seed(&args.simulation(*seed).without_planted_bug()) {
-        println!("{name}: seed {seed} also fails without the planted bug: {}", failure.text);
-        return Err(EXIT_FAILURE);
-    }
-    println!("{name}: noticed by {checker} after {} seeds", seed - from + 1);
-    Ok(*seed)
+    println!("{name}: not noticed in {} seeds", args.seeds);
+    Err(unnoticed)
 }
 
-fn campaign(args: &Args, from: u64) -> (Totals, Option<Failure>) {
-    let next = AtomicU64::new(from);
-    let end = from.saturating_add(args.seeds);
+fn campaign(args: &Args, seeds: Range<u64>) -> (Totals, Option<Failure>) {
+    let next = AtomicU64::new(seeds.start);
+    let end = seeds.end;
     let mut totals = Totals::default();
     let mut failure: Option<Failure> = None;
     report_panics_with_seed(args.flags());
@@ -344,8 +371,13 @@ fn campaign(args: &Args, from: u64) -> (Totals, Option<Failure>) {
                     totals.coverage.add(&coverage);
                 }
                 Verdict::Failure(found) => {
-                    // Start no more seeds, and report the lowest failing one.
-                    next.store(end, Ordering::Relaxed);
+                    if args.keep_going {
+                        let line = found.text.lines().next().unwrap_or_default();
+                        println!("seed {}: {line}", found.seed);
+                    } else {
+                        next.store(end, Ordering::Relaxed);
+                    }
+                    // Report the lowest failing seed.
                     failure =
                         failure.take().filter(|other| other.seed < found.seed).or(Some(found));
                 }
@@ -400,10 +432,15 @@ fn run_seed(simulation: &Simulation) -> Verdict {
 
 fn trace(simulation: &Simulation) -> u8 {
     match simulation {
-        Simulation::Group(plan) | Simulation::Histories(plan) => println!("{plan:#?}"),
+        Simulation::Group(plan) => println!("{plan:#?}"),
         Simulation::Edges(plan) => println!("{plan:#?}"),
     }
-    let outcome = simulation.run(true);
+    let outcome = catch_unwind(AssertUnwindSafe(|| simulation.run(true))).unwrap_or_else(|panic| {
+        for line in crate::world::trace::take_abandoned_lines() {
+            println!("{line}");
+        }
+        std::panic::resume_unwind(panic)
+    });
     for line in &outcome.lines {
         println!("{line}");
     }

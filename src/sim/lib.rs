@@ -12,6 +12,7 @@
 //! | Folder | Content |
 //! |---|---|
 //! | `world` | The plan, the event loop, the network and the trace |
+//! | `features` | What a seed may draw, and what cannot meet in one run |
 //! | `host` | One machine, and the steps of its node's threads |
 //! | `workload` | The service, clients and readers |
 //! | `faults` | The nemesis, and each kind of fault with its state |
@@ -39,6 +40,7 @@ pub mod check;
 #[doc(hidden)]
 pub mod command;
 mod faults;
+mod features;
 mod host;
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
@@ -46,8 +48,7 @@ mod model;
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
 mod scenarios;
-#[cfg(test)]
-#[cfg(feature = "slow-tests")]
+#[cfg(feature = "command")]
 mod seed_campaigns;
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]

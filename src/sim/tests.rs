@@ -15,8 +15,7 @@ fn same_seed_produces_the_same_run() {
 
 #[test]
 fn wiring_error_in_the_constants_is_found() {
-    let mut plan = Plan::draw_short(0, Some(3));
-    plan.only(&[]);
+    let mut plan = Plan::fixed(0, 3);
     assert!(run(&plan, false).violation.is_none());
     plan.mutant = Some(quorate_base::mutants::Mutant::OwnMemberFirst);
     let (_, violation) = run(&plan, false).violation.expect("the nodes refuse each other");
@@ -25,16 +24,10 @@ fn wiring_error_in_the_constants_is_found() {
 
 /// Runs three voters and two observers without faults. `far` is the observers' extra delay and loss.
 fn with_observers(far: (u64, u64)) -> Outcome {
-    let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.chaos_ns < 20 * Nanos::SECOND;
-    let plan = (0..100).map(|seed| Plan::draw(seed, Some(5))).find(ordinary);
-    let mut plan = plan.expect("half of them are");
+    let mut plan = Plan::fixed(0, 5);
     plan.observers = vec![false, false, false, true, true];
-    plan.only(&[]);
-    (plan.look_ns, plan.segment_bytes, plan.window_bytes) = (0, 256 * 1024, 256 * 1024);
-    plan.command_bytes_max = 64;
-    plan.priorities = vec![1; 5];
     plan.far = far;
-    (plan.loss, plan.duplicate, plan.corrupt, plan.detour) = (0, 0, 0, (0, 1));
+    plan.commands = 1200;
     (plan.delay_ns, plan.sync_ns, plan.think_ns) =
         ((50_000, 50_000), 100_000, 3 * Nanos::MILLISECOND);
     (plan.chaos_ns, plan.fault_gap_ns) = (5 * Nanos::SECOND, 1_000 * Nanos::SECOND);

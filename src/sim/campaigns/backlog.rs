@@ -12,8 +12,6 @@ use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::host::machine::Process;
 use crate::world::World;
-use crate::world::plan::Plan;
-use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, Position};
 use quorate_control::monitor::backlog::{BacklogPolicy, ReplayProgress};
 
@@ -69,17 +67,6 @@ impl Process {
     }
 }
 
-impl Plan {
-    /// Whether the run includes this phase.
-    pub(crate) fn is_overloaded(&self) -> bool {
-        let planted = [Mutant::IgnoreBacklog, Mutant::KeepBacklogLimit];
-        self.seed.is_multiple_of(3)
-            && self.retention_bytes > 0
-            && self.is_plain()
-            && self.allows(&planted)
-    }
-}
-
 impl World {
     /// Begins the phase, on a network that loses nothing.
     pub(crate) fn begin_overload(&mut self) -> Result<(), Violation> {
@@ -95,6 +82,7 @@ impl World {
         worker.slow = Some(SlowReplay { policy, progress, goal, paid_at: local, hangs: false });
         (self.plan.loss, self.plan.corrupt, self.plan.detour) = (0, 0, (0, 1));
         self.plan.command_bytes_max = 8000;
+        self.plan.load.cost_ns.fill(0);
         self.plan.think_ns = self.plan.clients as u64 * Nanos::MILLISECOND;
         self.clients.iter_mut().for_each(|client| client.budget += 1 << 20);
         self.enter(Phase::Overloaded { node, since: self.now })

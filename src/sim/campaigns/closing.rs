@@ -13,7 +13,6 @@ use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::faults::{Fault, Strike};
 use crate::host::machine::{Part, Started};
-use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_base::frame::controls::Who;
 use quorate_base::types::{Nanos, Position, Sequence};
@@ -58,14 +57,6 @@ impl GroupEnd {
             }
             _ => Ok(()),
         }
-    }
-}
-
-impl Plan {
-    /// Whether the run includes a group stop.
-    pub(crate) fn is_stopped(&self) -> bool {
-        let ordinary = !self.members_change && !self.loses_quorum && self.far.0 == 0;
-        self.stops && self.mutant.is_none() && ordinary
     }
 }
 
@@ -195,7 +186,8 @@ impl World {
     fn change_who_votes(&mut self) {
         let several = self.plan.voters().count() > 2;
         let observer = self.plan.observers.iter().position(|observes| *observes);
-        if self.plan.solo || observer.is_none() {
+        // With sites, the configured roles say which site a node is at.
+        if self.plan.solo || self.plan.sites || observer.is_none() {
             return;
         }
         let node = if several && self.nemesis.random.below(2) == 0 {

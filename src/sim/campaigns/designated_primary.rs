@@ -139,7 +139,7 @@ impl World {
 
     /// Makes the leader of two voters request a designated primary, until the member list names one.
     pub(crate) fn agree_on_designated_primary(&mut self, node: usize, local: Nanos) {
-        let alone = NodeId((self.plan.seed / 2 % 2) as u16);
+        let alone = self.plan.designated_primary;
         let solo = self.plan.solo && self.plan.voters().count() == 2;
         let process = self.process(node);
         if solo

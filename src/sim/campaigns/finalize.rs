@@ -61,7 +61,7 @@ impl World {
         }
         let is_first = self.machines.iter().all(|machine| !machine.finalizing.accepted);
         self.machines[node].finalizing.accepted = true;
-        if is_first && self.plan.seed.is_multiple_of(2) {
+        if is_first && self.plan.chance("roll-back", 50) {
             self.roll_back_a_member(node);
         }
     }
@@ -87,7 +87,7 @@ impl World {
         machine.files.0.mark_finalizing();
         // If it was about to go back, the previous release now refuses its directory.
         (machine.finalizing.marked, machine.finalizing.rolled_back_until) = (true, None);
-        if is_first && self.plan.seed % 4 == 1 && self.phase == Phase::Chaos {
+        if is_first && self.plan.chance("stop-while-finalizing", 25) && self.phase == Phase::Chaos {
             self.coverage.hit("finalizing-leader-stopped", 1);
             self.stop(node);
         }

@@ -47,16 +47,6 @@ pub(crate) struct Overwritten {
     pub(crate) entries: Vec<u64>,
 }
 
-impl Plan {
-    /// Whether the planted bug shows only in a run with a permanent quorum loss.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn needs_quorum_loss(&self) -> bool {
-        use Mutant::{OverwriteAgain, OverwriteUnmarked, RecoverUnasked};
-        matches!(self.mutant, Some(RecoverUnasked | OverwriteUnmarked | OverwriteAgain))
-    }
-}
-
 impl Machine {
     /// The modes of a process that is starting.
     pub(crate) fn start_modes(&mut self, plan: &Plan, promised: Leadership) -> Modes {

@@ -10,13 +10,12 @@
 //!   rises at the same entry on every node, also after a restart or a snapshot transfer.
 
 use crate::check::Violation;
-use crate::host::machine::limits;
+use crate::features::Feature;
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::capacity::{LimitId, PerLimit};
 use quorate_base::frame::controls::Who;
 use quorate_base::limits::SESSION_IN_FLIGHT_MAX;
-use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Sequence};
 
@@ -52,22 +51,13 @@ impl Plan {
     /// The same plan with limits that rise.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_rising_limits(mut self) -> Self {
-        // A designated primary may give up committed entries, and a raised limit with them.
-        (self.raises_limits, self.solo) = (true, false);
-        self
-    }
-
-    /// Whether the planted bug shows only in a run with rising limits.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn needs_rising_limits(&self) -> bool {
-        matches!(self.mutant, Some(Mutant::RaiseWithoutRoom | Mutant::RoomAsLimit))
+    pub fn with_rising_limits(self) -> Self {
+        self.and(Feature::Limits)
     }
 
     /// The initial value of one of [`RISING`], and the room that the operator adds for it.
     fn range_of(&self, id: LimitId) -> (u64, u64) {
-        let sessions = limits(self).sessions;
+        let sessions = self.state_limits().sessions;
         let (initial, room) = match id {
             LimitId::SESSIONS => (sessions.sessions_max, 2 * sessions.sessions_max),
             LimitId::IN_FLIGHT => (sessions.in_flight_max, SESSION_IN_FLIGHT_MAX),
@@ -191,13 +181,14 @@ impl World {
 #[cfg(feature = "slow-tests")]
 mod tests {
     use super::*;
+    use crate::features::Overrides;
     use crate::world::coverage::Coverage;
     use crate::world::run;
+    use quorate_base::mutants::Mutant;
 
     /// Busy runs that take snapshots and delete old log.
     fn plans() -> impl Iterator<Item = Plan> {
-        let is_busy = |plan: &Plan| plan.retention_bytes > 0 && plan.chaos_ns < 20 * Nanos::SECOND;
-        (0..).map(|seed| Plan::draw(seed, None)).filter(is_busy).map(Plan::with_rising_limits)
+        (0..).map(|seed| Overrides::only(&[Feature::Retention, Feature::Limits]).plan(seed))
     }
 
     #[test]
@@ -217,8 +208,8 @@ mod tests {
     fn planted_limit_bugs_are_noticed() {
         for mutant in [Mutant::RaiseWithoutRoom, Mutant::RoomAsLimit] {
             let noticed = (0..200).find_map(|seed| {
-                let plan = Plan::draw_short(seed, Some(3)).with_rising_limits();
-                run(&Plan { mutant: Some(mutant), ..plan }, false).violation
+                let search = Overrides::with(&[Feature::Short]).nodes(3).searching(mutant);
+                run(&search.plan(seed), false).violation
             });
             let (_, violation) = noticed.unwrap_or_else(|| panic!("{mutant:?} is not noticed"));
             assert_eq!(violation.checker, "limits", "{mutant:?}: {violation:?}");

@@ -3,6 +3,7 @@
 
 pub(super) mod backlog;
 pub(super) mod closing;
+pub(super) mod contention;
 pub(super) mod designated_primary;
 pub(super) mod edges;
 pub(super) mod finalize;

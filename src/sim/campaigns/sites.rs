@@ -10,6 +10,7 @@
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::faults::{Fault, Strike};
+use crate::features::Feature;
 use crate::world::plan::Plan;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
@@ -32,19 +33,23 @@ impl Plan {
     /// The same plan with the second half of the nodes at a standby site.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_sites(mut self) -> Self {
+    pub fn with_sites(self) -> Self {
+        self.and(Feature::Sites)
+    }
+
+    pub(crate) fn set_up_sites(&mut self) {
         if self.nodes < 2 {
-            return self;
+            return;
         }
         let second = self.nodes.div_ceil(2);
         self.observers = (0..self.nodes).map(|node| node >= second).collect();
         for first in [0, second] {
             self.priorities[first] = self.priorities[first].max(1);
         }
-        (self.sites, self.solo, self.stories) = (true, false, Vec::new());
+        self.sites = true;
+        self.site_period_ns = self.pick("site-period", &[400, 1000]) * Nanos::MILLISECOND;
         self.chaos_ns = self.chaos_ns.min(10 * Nanos::SECOND);
         self.allow_member_changes();
-        self
     }
 
     pub(crate) fn configured_sites(&self) -> Option<Sites> {
@@ -68,8 +73,7 @@ impl World {
         if !self.plan.sites || self.phase != Phase::Chaos {
             return;
         }
-        let period_ms = if self.plan.seed.is_multiple_of(2) { 400 } else { 1000 };
-        let period = self.now.0 * self.plan.pace / (period_ms * Nanos::MILLISECOND);
+        let period = self.now.0 * self.plan.pace / self.plan.site_period_ns;
         let wanted = name(!period.is_multiple_of(2));
         let controller = &mut self.process(node).controller;
         if controller.members().list().sites().is_some_and(|sites| sites.active() != wanted) {

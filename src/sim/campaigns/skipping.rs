@@ -15,16 +15,15 @@ use std::collections::BTreeSet;
 
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
+use crate::features::Feature;
 use crate::host::machine::{Machine, Part};
 use crate::host::steps::SUPERVISOR_NS;
 use crate::workload::client::{ClientResult, Ended};
-use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::run::is_inner;
 use quorate_base::frame::skip::Resolution;
-use quorate_base::mutants::Mutant;
 use quorate_base::types::Nanos;
 use quorate_client::Outcome;
 use quorate_machine::service::Rejection;
@@ -91,19 +90,6 @@ impl Skipping {
     }
 }
 
-impl Plan {
-    /// Whether the run includes this phase.
-    pub(crate) fn skips_an_entry(&self) -> bool {
-        let planted = [Mutant::SkipUnproven, Mutant::IgnoreSkipCount, Mutant::SkipWholeRun];
-        let writes = self.readers < self.clients;
-        self.seed % 9 == 2
-            && writes
-            && self.is_plain()
-            && !self.publishes()
-            && self.allows(&planted)
-    }
-}
-
 fn violation<T>(text: String) -> Result<T, Violation> {
     Err(Violation::new("skip", text))
 }
@@ -114,7 +100,7 @@ impl World {
         self.checks.suspend();
         let before = self.process(0).core.state().service().entries().to_vec();
         // The second command of a burst is inside a run.
-        let index = before.len() as u64 + u64::from(self.plan.bursts());
+        let index = before.len() as u64 + u64::from(self.plan.uses(Feature::Bursts));
         self.machines[0].poison.index.store(index + 1, Relaxed);
         if self.plan.nodes > 1 && self.nemesis.random.below(3) == 0 {
             let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
@@ -246,7 +232,7 @@ impl World {
         self.skipping().stage = Stage::Resolved;
         let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
         let can_lead = |other: usize| {
-            self.plan.is_electable(other)
+            self.voters().may_lead(other)
                 && !self.is_blank(other)
                 && !self.machines[other].may_have_forgotten()
         };
@@ -254,8 +240,7 @@ impl World {
             self.wipe(node);
             self.schedule(self.now.plus(1), Event::Start(node));
         }
-        self.nemesis.answered_before = self.clients.iter().map(|client| client.answered).collect();
-        self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        self.expect_progress(COMMANDS);
     }
 
     fn check_final_states(&mut self) -> Result<(), Violation> {

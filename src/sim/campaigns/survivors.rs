@@ -99,11 +99,7 @@ pub(crate) struct Lost {
 impl Plan {
     /// Whether the run includes this phase.
     pub(crate) fn loses_its_quorum(&self) -> bool {
-        let ordinary = !self.solo && !self.members_change && self.far.0 == 0;
-        self.loses_quorum
-            && (self.mutant.is_none() || self.needs_quorum_loss())
-            && ordinary
-            && self.voters().count() > 1
+        self.loses_quorum && self.voters().count() > 1
     }
 }
 
@@ -356,8 +352,7 @@ impl World {
         lost.answered.clear();
         lost.since = self.now;
         lost.keep.fill(None);
-        self.nemesis.answered_before = self.clients.iter().map(|client| client.answered).collect();
-        self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        self.expect_progress(COMMANDS);
         self.trace.line(self.now, || format!("node {survivor} is all that is left"));
         let at = self.now.plus(self.nemesis.random.below(SOON_NS) + 1);
         self.schedule(at, Event::Start(survivor));
@@ -499,7 +494,7 @@ impl Machine {
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
 mod tests {
-    use super::*;
+    use crate::features::{Feature, Overrides};
     use crate::world::coverage::Coverage;
     use crate::world::run;
 
@@ -508,7 +503,7 @@ mod tests {
         let mut total = Coverage::default();
         let worlds: u64 = std::env::var("QUORATE_LOSSES").map_or(48, |n| n.parse().unwrap());
         for seed in 0..worlds {
-            let plan = Plan { loses_quorum: true, ..Plan::draw_short(seed, None) };
+            let plan = Overrides::with(&[Feature::Short, Feature::QuorumLoss]).plan(seed);
             let outcome = run(&plan, false);
             if let Some(violation) = outcome.violation {
                 let lines = run(&plan, true).lines;
@@ -533,9 +528,9 @@ mod tests {
     fn observers_become_the_group_when_the_site_of_all_voters_is_lost() {
         let mut total = Coverage::default();
         for seed in 0..12 {
-            let mut plan = Plan { loses_quorum: true, ..Plan::draw_short(seed, Some(5)) };
+            let mut plan =
+                Overrides::only(&[Feature::Short, Feature::QuorumLoss]).nodes(5).plan(seed);
             (plan.observers, plan.priorities) = (vec![false, false, false, true, true], vec![1; 5]);
-            (plan.stories, plan.members_change, plan.solo) = (Vec::new(), false, false);
             let outcome = run(&plan, false);
             assert_eq!(outcome.violation, None, "seed {seed}");
             total.add(&outcome.coverage);

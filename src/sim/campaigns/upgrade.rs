@@ -6,7 +6,7 @@
 //! The restart times come from a separate random generator.
 
 use crate::check::Violation;
-use crate::faults::Fault;
+use crate::features::Feature;
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::controls::Who;
@@ -38,27 +38,8 @@ impl Plan {
     /// The same plan with a service upgrade.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_upgrade(mut self) -> Self {
-        self.upgrade = true;
-        // A service that is made to diverge would rightly contradict its replay hashes.
-        self.faults &= !Fault::Diverge.bit();
-        self
-    }
-
-    /// Whether the planted bug shows only in a run with an upgrade.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn needs_upgrade(&self) -> bool {
-        matches!(
-            self.mutant,
-            Some(
-                Mutant::UpgradeUnasked
-                    | Mutant::NewestRules
-                    | Mutant::SwitchUnasked
-                    | Mutant::FinalizeUnasked
-                    | Mutant::FinalizeUnmarked
-            )
-        )
+    pub fn with_upgrade(self) -> Self {
+        self.and(Feature::Upgrade)
     }
 
     /// When `node` gets the new build: in the first two thirds of the faults.
@@ -160,6 +141,7 @@ impl World {
 #[cfg(feature = "slow-tests")]
 mod tests {
     use super::*;
+    use crate::features::Overrides;
     use crate::world::coverage::Coverage;
     use crate::world::run;
 
@@ -185,9 +167,8 @@ mod tests {
             Mutant::FinalizeUnmarked,
         ] {
             let noticed = (0..40).find_map(|seed| {
-                let mut plan = Plan::draw_short(seed, Some(3)).with_upgrade();
-                plan.mutant = Some(mutant);
-                run(&plan, false).violation
+                let search = Overrides::with(&[Feature::Short]).nodes(3).searching(mutant);
+                run(&search.plan(seed), false).violation
             });
             let (_, violation) = noticed.unwrap_or_else(|| panic!("{mutant:?} is not noticed"));
             let (.., checkers) = Mutant::ALL.iter().find(|(known, ..)| *known == mutant).unwrap();

@@ -18,6 +18,8 @@ use quorate_base::types::{Nanos, NodeId};
 
 /// The consumer acknowledges events during one millisecond in this many.
 const TAKES_EVERY: u64 = 8;
+/// The longest time between two steps of a leader's core.
+const STEP_GAP_NS: u64 = 10 * Nanos::MILLISECOND;
 /// One event in this many gets a result, twice and ahead of the acknowledgement.
 const ANSWERS_EVERY: u64 = 3;
 
@@ -27,6 +29,8 @@ pub(super) struct Effects {
     events: BTreeMap<u64, ServiceEvent>,
     answered: BTreeSet<u64>,
     taken: u64,
+    /// The handler works on its last event until this time.
+    busy_until: Nanos,
     /// The node that delivered the last event.
     from: Option<NodeId>,
     fired: BTreeMap<usize, u64>,
@@ -38,6 +42,7 @@ impl Effects {
         &mut self,
         node: usize,
         now: Nanos,
+        handler_ns: u64,
         process: &mut Process,
         coverage: &mut Coverage,
     ) -> Checked {
@@ -59,7 +64,12 @@ impl Effects {
         let results = ledger.results();
         let before = self.results.insert(node, results).unwrap_or(0);
         coverage.hit("call-result", results.saturating_sub(before));
-        while let Some((delivery, event)) = process.event_receiver.try_take() {
+        while (handler_ns == 0 || now >= self.busy_until)
+            && let Some((delivery, event)) = process.event_receiver.try_take()
+        {
+            // The handler runs only when the core has stepped, and makes up for the time between.
+            let idle_since = Nanos(now.0.saturating_sub(STEP_GAP_NS));
+            self.busy_until = self.busy_until.max(idle_since).plus(handler_ns);
             let number = event.number();
             let mut passed = self.taken.max(process.event_seen) + 1..number;
             if !passed.all(|number| self.answered.contains(&number)) {

@@ -208,7 +208,7 @@ impl History {
                 }
                 count
             }
-            ClientResult::Refused { number } => {
+            ClientResult::Refused { number } | ClientResult::NoRoom { number, .. } => {
                 if self.known.contains(&number) {
                     let text = format!("command {number:x} was refused, and took effect");
                     return Err(Violation::new("wrong_answer", text));

@@ -45,6 +45,7 @@ impl Locals {
             }
             // One of two voters keeps its log until it learns that the designated primary continued alone.
             (ReadOutcome::Rejected { code }, _) if code == Rejection::DIVERGED.0 => return Ok(()),
+            (ReadOutcome::Rejected { code }, _) if asked.question.explains(code) => return Ok(()),
             (ReadOutcome::Rejected { .. } | ReadOutcome::TooLong, _) => {
                 return fail("local_answer", "no question is one to be rejected");
             }
@@ -70,7 +71,10 @@ impl Locals {
         if within_ns != u64::MAX {
             let slack = within_ns + within_ns / DRIFT + DRIFT;
             let oldest = Nanos(asked.sent_at.0.saturating_sub(slack));
-            if certain.is_none_or(|certain| certain < oldest) {
+            // The kept answer to a slow query states no lag, but must be as fresh as was asked for.
+            let is_fresh_anyway =
+                asked.question.cost_ns > 0 && count >= history.known_before(oldest);
+            if certain.map_or(!is_fresh_anyway, |certain| certain < oldest) {
                 return fail("local_lag", "older than was asked for");
             }
         }
@@ -108,7 +112,8 @@ mod tests {
         };
         let demand = ReadConsistency { at_least: Sequence(2), ..ReadConsistency::default() };
         let (sent_at, before) = (Nanos(50_000), (Sequence(3), 0));
-        let asked = Asked { node: 0, life: 1, sent_at, demand, wrote: None, before };
+        let question = crate::workload::requests::Question::default();
+        let asked = Asked { node: 0, life: 1, sent_at, question, demand, wrote: None, before };
         Read { asked, outcome: ReadOutcome::Answered, lag: Some(lag), reported: Some((0, 0)) }
     }
 

@@ -22,6 +22,7 @@ mod leadership;
 mod local;
 mod log;
 mod output;
+mod room;
 mod sessions;
 
 use bank::Bank;
@@ -32,12 +33,13 @@ use leadership::Leaderships;
 use local::Locals;
 use log::Logs;
 pub(crate) use output::Subscribers;
+use room::Room;
 use sessions::Sessions;
 pub(crate) use sessions::{Note, Noted, command_hash};
 
 use crate::faults::members::Voters;
 use crate::host::machine::{Process, SimCore, Started};
-use crate::workload::client::Ended;
+use crate::workload::client::{ClientResult, Ended};
 use crate::workload::reader::Read;
 use crate::world::coverage::Coverage;
 use crate::world::plan::Plan;
@@ -156,6 +158,7 @@ pub const CHECKERS: &[&str] = &[
     "keeps_serving",
     "client_history",
     "backlog",
+    "fairness",
     "feature_level",
     "revoked",
     "liveness",
@@ -172,6 +175,7 @@ pub(crate) struct Checks {
     /// `None` for a guest service, whose clients take no notes.
     sessions: Option<Sessions>,
     locals: Locals,
+    room: Room,
     effects: Effects,
     /// Takes the place of `effects`, and is never suspended.
     pub(crate) bank: Option<Bank>,
@@ -199,6 +203,7 @@ impl Checks {
             commands: Commands::default(),
             sessions: plan.guest.is_none().then(Sessions::default),
             locals: Locals::default(),
+            room: Room::new(plan),
             effects: Effects::default(),
             bank: plan.pays.then(Bank::default),
             rests: false,
@@ -230,6 +235,7 @@ impl Checks {
         if self.leaderships.role(node, observed, voters)? {
             self.logs.leader_is_complete(node, observed.fence)?;
         }
+        self.room.look(&self.plan, node, core);
         self.history.applied(node, core.state().service())?;
         self.commands.follow(core, observed.applied.0)?;
         self.sessions.as_mut().map_or(Ok(()), |it| it.follow(core, observed.applied.0))?;
@@ -254,7 +260,8 @@ impl Checks {
             }
             return Ok(());
         }
-        self.effects.look(node, now, process, coverage)
+        let handler_ns = if now.0 < self.plan.chaos_ns { self.plan.load.handler_ns } else { 0 };
+        self.effects.look(node, now, handler_ns, process, coverage)
     }
 
     /// Records that `node` received from `from` an echo of a timestamp that it sent at `now`.
@@ -428,6 +435,9 @@ impl Checks {
     pub(crate) fn ended(&mut self, now: Nanos, ended: &Ended) -> Checked {
         if self.rests {
             return Ok(());
+        }
+        if let ClientResult::NoRoom { number, why } = ended.reported {
+            self.room.refused(number, why)?;
         }
         self.history.ended(now, ended)
     }

@@ -10,6 +10,7 @@
 //!   retention is on, the node must then report that its history is incomplete.
 
 use super::{Checked, Violation};
+use crate::features::Feature;
 use crate::host::machine::Machine;
 use crate::workload::ledger::Ledger;
 use crate::world::coverage::Coverage;
@@ -61,7 +62,7 @@ impl Subscribers {
         };
         let streams = [Ledger::ALL, Ledger::ALL, Ledger::private(1)];
         // The stream campaign has its own subscribers.
-        let are_used = plan.publishes() && !plan.streams;
+        let are_used = plan.uses(Feature::Publishing) && !plan.streams;
         Self {
             all: streams.into_iter().filter(|_| are_used).map(subscriber).collect(),
             random: Prng::new(plan.seed ^ 0x5355_4253),

@@ -86,8 +86,8 @@ impl Noted {
 }
 
 /// A hash of a command. Its low half is the engine's digest, and its high half is independent of that.
-pub(crate) fn command_hash(command: &[u8]) -> u64 {
-    let [_, digest] = possible_digests(Kind::Command, command);
+pub(crate) fn command_hash(kind: Kind, command: &[u8]) -> u64 {
+    let [_, digest] = possible_digests(kind, command);
     (Fingerprint::new(1).bytes(command).finish() << 32) | u64::from(digest)
 }
 
@@ -114,10 +114,14 @@ pub(super) struct Sessions {
     has_gap: bool,
     /// The log is at feature level 5 from its start.
     fences: bool,
+    /// The feature level after the entries that were read.
+    level: u64,
+    /// The last entry that may be from below level 5. The engine cannot compare such a command.
+    undigested: Sequence,
     logged: BTreeMap<SessionId, Logged>,
     /// By nonce: the row and the commands of a name whose session has expired.
     expired: BTreeMap<u64, (u64, Vec<(Sequence, u64)>)>,
-    /// Only new clusters have clients with names, so it starts as `keep`.
+    /// Clusters whose clients have names begin at level 7 or above, so it starts as `keep`.
     expiry: ExpiredNames,
     /// An operator has changed names in this run.
     has_operator: bool,
@@ -141,6 +145,10 @@ impl Sessions {
         self.fences |= from == Position(0) && core.state().feature_level() >= LEVEL_5;
         if self.has_gap {
             return Ok(());
+        }
+        let level = core::mem::replace(&mut self.level, core.state().feature_level());
+        if level < LEVEL_5 && !self.fences {
+            self.undigested = core.state().sequence();
         }
         for (_, header, payload) in core.log().frames(from, applied) {
             if header.kind() == Some(Kind::GroupSetting)
@@ -176,7 +184,9 @@ impl Sessions {
                 if may_release_replies(&header, command) && prefix.client_sequence.get() <= used {
                     continue;
                 }
-                let entry = (Sequence(header.first_sequence().0 + index), command_hash(command));
+                let kind = header.kind().filter(|it| *it == Kind::CommandBatch);
+                let hash = command_hash(kind.unwrap_or(Kind::Command), command);
+                let entry = (Sequence(header.first_sequence().0 + index), hash);
                 self.add_command(session, prefix.client_sequence.get(), entry)?;
             }
         }
@@ -311,7 +321,9 @@ impl Sessions {
                 let is_true = if rejected(Rejection::COMMAND_MISMATCH) {
                     entry.1 != hash
                 } else if outcome == Outcome::Forgotten {
-                    entry.1 == hash || number + COMPARED < logged.commands.len() as u64
+                    entry.1 == hash
+                        || entry.0 <= self.undigested
+                        || number + COMPARED < logged.commands.len() as u64
                 } else {
                     entry == (sequence, hash)
                 };

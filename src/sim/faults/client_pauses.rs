@@ -25,14 +25,9 @@ impl ClientPauses {
 }
 
 impl Plan {
-    /// Enables client pauses in a quarter of the runs, using a separate random generator.
-    pub(crate) fn draw_client_pauses(&mut self) {
-        let happens = Prng::new(self.seed ^ 0x4E41_5053).below(4) == 0;
-        let bit = Fault::Nap.bit();
-        self.faults = if happens { self.faults | bit } else { self.faults & !bit };
-        if happens {
-            self.session_timeout_ns = SESSION_TIMEOUT_NS;
-        }
+    /// Lets the sessions of paused clients expire within the run.
+    pub(crate) fn shorten_session_timeout(&mut self) {
+        self.session_timeout_ns = SESSION_TIMEOUT_NS;
     }
 }
 

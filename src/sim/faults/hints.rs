@@ -46,14 +46,9 @@ impl Hints {
 }
 
 impl World {
-    /// Stories depend on the order of their elections, so they run without hints.
-    fn has_hints(&self) -> bool {
-        self.plan.crash_hints && self.plan.stories.is_empty()
-    }
-
     /// Sends hints about the crash of node `about` to most of the other nodes.
     pub(crate) fn hint_at_crash(&mut self, about: usize) {
-        if !self.has_hints() {
+        if !self.plan.crash_hints {
             return;
         }
         for node in 0..self.plan.nodes {
@@ -68,7 +63,7 @@ impl World {
     pub(crate) fn draw_false_hints(&mut self) {
         let gap_ns = GAP_TIMEOUTS * self.plan.leader_timeout_ns;
         let at = self.now.plus(self.faults.hints.random.below(2 * gap_ns) + 1);
-        if self.has_hints() && at.0 < self.plan.chaos_ns {
+        if self.plan.crash_hints && at.0 < self.plan.chaos_ns {
             self.schedule(at, Event::FalseHints);
         }
     }

@@ -8,6 +8,7 @@
 mod tests;
 
 use crate::check::Violation;
+use crate::features::Feature;
 use crate::host::clock::Clock;
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
@@ -67,21 +68,25 @@ impl HostFaults {
 }
 
 impl Plan {
-    /// Enables host faults. Long runs without stories or remote observers also get small segments.
+    /// The same plan with host faults.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_host_faults(mut self) -> Self {
+    pub fn with_host_faults(self) -> Self {
+        self.and(Feature::HostFaults)
+    }
+
+    /// Long runs without stories or remote observers also get small segments.
+    pub(crate) fn set_up_host_faults(&mut self) {
         self.host_faults = true;
         if self.stories.is_empty() && !self.is_short() && self.far.0 == 0 {
             (self.segment_bytes, self.window_bytes) = (SEGMENT_BYTES_MIN, SEGMENT_BYTES_MIN / 2);
             self.command_bytes_max = self.command_bytes_max.max(500);
         }
-        self
     }
 
     /// The only node whose wall clock steps by a year. A majority of wrong clocks would be believed.
     fn node_with_bad_clock(&self) -> usize {
-        (self.seed / 7 % self.nodes as u64) as usize
+        self.below("bad-clock", self.nodes as u64) as usize
     }
 }
 

@@ -1,4 +1,4 @@
-//! Issues, replaces and revokes the clients' credentials during the faults, in one run of seven.
+//! Issues, replaces and revokes the clients' credentials during the faults.
 //! A client gets its new credential late, so it goes on using the revoked one for a while.
 //!
 //! # Invariants
@@ -12,6 +12,7 @@ use crossbeam_channel::{Sender, bounded};
 
 use super::nemesis::Phase;
 use crate::check::Violation;
+use crate::features::Feature;
 use crate::host::machine::{GROUP, Part};
 use crate::workload::client::{ClientResult, Ended};
 use crate::world::World;
@@ -20,7 +21,6 @@ use quorate_base::frame::controls::Who;
 use quorate_base::frame::identities::{Action, Change, ChangeRecord};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::link::ControlToCore;
-use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_machine::service::hash::Fingerprint;
@@ -80,13 +80,6 @@ impl Credentials {
     }
 }
 
-impl Plan {
-    fn has_identities(&self) -> bool {
-        self.guest.is_some()
-            || (!self.streams && self.seed % 7 == 3 && self.allows(&[Mutant::KeepRevokedSessions]))
-    }
-}
-
 /// Stands in for HMAC-SHA256. No simulated party forges anything.
 fn keyed_hash(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
     let hash = parts.iter().fold(Fingerprint::new(0).bytes(key), |hash, part| hash.bytes(part));
@@ -116,7 +109,7 @@ pub(crate) fn identity_link(
     plan: &Plan,
     names: Option<NameLink>,
 ) -> Option<(Sender<(ChangeRecord, Who)>, IdentityLink)> {
-    if !plan.has_identities() && names.is_none() {
+    if !plan.uses(Feature::Revocations) && plan.guest.is_none() && names.is_none() {
         return None;
     }
     let (changes, keys, mut key_file) = (bounded(1), bounded(1), IdentityKeys::default());
@@ -144,8 +137,7 @@ impl World {
     pub(crate) fn manage_identities(&mut self, node: usize) {
         let process = self.machines[node].process.as_ref().expect("it runs");
         if process.identity_changes.is_none()
-            || !self.plan.has_identities()
-            || self.plan.guest.is_some()
+            || !self.plan.uses(Feature::Revocations)
             || !matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
         {
             return;

@@ -2,6 +2,7 @@
 
 pub(super) mod acts;
 pub(super) mod client_pauses;
+mod departures;
 pub(super) mod foreign_disks;
 pub(super) mod hints;
 pub(super) mod host_faults;
@@ -38,6 +39,7 @@ pub(crate) struct Faults {
     host: host_faults::HostFaults,
     restrictions: restricted_clients::Restrictions,
     client_pauses: client_pauses::ClientPauses,
+    departures: departures::Departures,
     takeovers: takeovers::Takeovers,
     locations: locations::LocationChanges,
     /// Bit mask of the nodes whose disk is from another bootstrap.
@@ -52,11 +54,12 @@ impl Faults {
             names: names::NameOperator::new(plan.seed),
             credentials: identities::Credentials::new(plan),
             interruptions: Interruptions::new(plan.seed),
-            slow_commands: None,
+            slow_commands: slow_commands::SlowCommands::of(plan),
             captured: (0..plan.nodes).map(|_| replay::Captured::default()).collect(),
             host: host_faults::HostFaults::new(plan.seed),
             restrictions: restricted_clients::Restrictions::new(plan.seed),
             client_pauses: client_pauses::ClientPauses::new(plan.seed),
+            departures: departures::Departures::new(plan),
             takeovers: takeovers::Takeovers::new(plan.seed),
             locations: locations::LocationChanges::default(),
             foreign_disks: 0,
@@ -190,11 +193,10 @@ pub(crate) fn draw_hand_over(random: &mut Prng, plan: &Plan) -> (u64, Strike) {
     (wait, Strike { fault: Fault::HandOver, aimed: false, node: 0, other, sides: 0, lasts_ns: 0 })
 }
 
-/// Draws the durability changes of a run and their times. About a sixth of the runs have some.
+/// Draws the durability changes of a run and their times.
 pub(crate) fn draw_durability_policy(plan: &Plan) -> Vec<(u64, Strike)> {
     let mut random = Prng::new(plan.seed ^ 0x4C41_4444);
-    let some = random.below(6) == 0 && plan.has(Fault::Ladder);
-    let count = if some { 1 + random.below(8) } else { 0 };
+    let count = if plan.has(Fault::Ladder) { 1 + random.below(8) } else { 0 };
     let mut draw = |_| {
         let (at, sides) = (random.below(plan.chaos_ns), random.next_u64());
         let fault = Fault::Ladder;

@@ -4,7 +4,6 @@
 use super::nemesis::Phase;
 use crate::host::machine::Part;
 use crate::world::World;
-use crate::world::plan::Plan;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::link::ControlToCore;
@@ -23,12 +22,6 @@ pub(crate) struct NameOperator {
 impl NameOperator {
     pub(super) fn new(seed: u64) -> Self {
         Self { random: Prng::new(seed ^ 0x524F_5753), change_at: Nanos(0) }
-    }
-}
-
-impl Plan {
-    pub(crate) fn has_name_operator(&self) -> bool {
-        self.has_names() && self.mutant.is_none()
     }
 }
 

@@ -12,7 +12,8 @@ use core::sync::atomic::Ordering::Relaxed;
 use crate::campaigns::survivors::Stage;
 use crate::check::Violation;
 use crate::faults::{self, Fault, Strike};
-use crate::host::machine::{Part, SESSIONS_MAX};
+use crate::features::Feature;
+use crate::host::machine::Part;
 use crate::workload::client::SimClient;
 use crate::world::paths::Traffic;
 use crate::world::plan::Plan;
@@ -46,6 +47,8 @@ pub(crate) enum Phase {
     Quorum { until: Nanos },
     /// All nodes are connected, and must converge before `until`.
     Whole { until: Nanos },
+    /// Busy clients overload the service beside a modest one.
+    Contended,
     /// A group stop has been requested, and must finish before `until`.
     Closing { until: Nanos },
     /// The service panics on an entry. The cluster must serve again before `until`.
@@ -74,6 +77,8 @@ pub(crate) struct Nemesis {
     pub(crate) stalls_pulling: Option<(Nanos, u64)>,
     /// Each client's reply count when the faults ended.
     pub(crate) answered_before: Vec<u64>,
+    /// When those counts were taken.
+    progress_from: Nanos,
     /// When a start-up repair last ran a step. Convergence waits for it.
     pub(crate) repair_seen_at: Nanos,
 }
@@ -89,6 +94,7 @@ impl Nemesis {
             blank: 0,
             stalls_pulling: None,
             answered_before: Vec::new(),
+            progress_from: Nanos(0),
             repair_seen_at: Nanos(0),
         }
     }
@@ -123,6 +129,7 @@ impl World {
         self.draw_restriction();
         self.draw_client_pause();
         self.draw_takeover();
+        self.draw_departure();
         self.begin_stories();
         self.schedule(Nanos(self.plan.chaos_ns), Event::Next(Phase::Calm));
     }
@@ -243,6 +250,9 @@ impl World {
     /// The fault budget: one good copy of everything acknowledged must remain, so that a stalled
     /// cluster is always a bug.
     fn may_strike(&self, strike: &Strike) -> bool {
+        if self.plan.excludes(strike.fault) {
+            return false;
+        }
         let memory_counts =
             self.plan.durability.leader == DurabilityLevel::Memory || self.nemesis.memory_may_count;
         // A power loss during bootstrap can leave a stateless node beside nodes with state. That is a
@@ -283,10 +293,7 @@ impl World {
                 runs && self.plan.voters().count() > 2 && !self.checks.has_diverged()
             }
             // Sessions of crashed clients remain until they time out; leave room for new ones.
-            Fault::ClientDies => {
-                let lives: u64 = self.clients.iter().map(|client| client.lives).sum();
-                lives < SESSIONS_MAX as u64 / 2
-            }
+            Fault::ClientDies => self.may_abandon_session(),
             _ => true,
         }
     }
@@ -424,10 +431,6 @@ impl World {
                     self.stop_as_it_must();
                     return Ok(());
                 }
-                if self.plan.far.0 > 0 && self.now.plus(2 * Nanos::SECOND) >= until {
-                    // A client that a remote observer forwards may be too slow to use up its budget.
-                    self.clients.iter_mut().for_each(|client| client.budget = 0);
-                }
                 if self.clients_are_answered() {
                     self.paths.heal();
                     let until = self.now.plus(AGREE_NS);
@@ -440,36 +443,47 @@ impl World {
                     self.stop_as_it_must();
                     return Ok(());
                 }
-                if first && self.plan.far.0 > 0 {
-                    // A remote observer never reaches the tail while commands keep arriving.
-                    self.clients.iter_mut().for_each(|client| client.budget = 0);
-                }
                 if first {
+                    // The nodes cannot all be at the end of a log that keeps growing.
+                    self.clients.iter_mut().for_each(|client| client.allow(0));
                     self.restrict_one_client();
                 }
                 self.discard_stranded_logs();
                 if self.all_agree() && self.restricted_client_is_served() {
                     self.phase = Phase::Over;
                     self.checks.finish(|node| self.belongs(node))?;
-                    if self.plan.loses_its_quorum() {
-                        self.begin_loss()?;
-                    } else if self.plan.is_stopped() && self.group_end.is_none() {
-                        self.begin_closing()?;
-                    } else if self.plan.skips_an_entry() {
-                        self.begin_skipping()?;
-                    } else if self.plan.is_overloaded() {
-                        self.begin_overload()?;
-                    }
-                    return Ok(());
+                    return self.begin_last_operation();
                 }
                 self.look_again(until, phase)?;
             }
+            Phase::Contended => self.see_contention()?,
             Phase::Closing { until } => self.see_closing(until)?,
             Phase::Skipping { until } => self.see_skipping(until)?,
             Phase::Overloaded { node, since } => self.see_overload(node, since)?,
             Phase::Lost(stage) => self.enter_loss(stage)?,
         }
         Ok(())
+    }
+
+    /// Begins the next operation that follows the convergence, if the run has one.
+    fn begin_last_operation(&mut self) -> Result<(), Violation> {
+        if self.plan.uses(Feature::Contention) && self.contention.is_none() {
+            self.begin_contention()
+        } else if (0..self.plan.nodes).any(|node| !self.belongs(node)) {
+            // The simulated operator of the other ones waits for every configured node.
+            Ok(())
+        } else if self.plan.stops && self.group_end.is_none() {
+            self.begin_closing()
+        } else if self.plan.loses_its_quorum() {
+            self.group_end = None; // a forced recovery may shorten the logs that the stop has left
+            self.begin_loss()
+        } else if self.plan.uses(Feature::Skip) {
+            self.begin_skipping()
+        } else if self.plan.uses(Feature::Backlog) {
+            self.begin_overload()
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn look_again(&mut self, until: Nanos, phase: Phase) -> Result<(), Violation> {
@@ -499,9 +513,15 @@ impl World {
                 self.wake_soon(node, part);
             }
         }
+        self.expect_progress(AFTERWARDS);
+    }
+
+    /// Lets each client send `commands` more. See [`World::clients_are_answered`].
+    pub(crate) fn expect_progress(&mut self, commands: u64) {
         self.nemesis.answered_before = self.clients.iter().map(|client| client.answered).collect();
+        self.nemesis.progress_from = self.now;
         for client in &mut self.clients {
-            client.budget += AFTERWARDS;
+            client.budget = client.budget.max(client.used()) + commands;
         }
     }
 
@@ -553,9 +573,13 @@ impl World {
         }
     }
 
+    /// Whether every client has had an answer since [`World::expect_progress`], and waits for no
+    /// earlier request. The clients need not all be idle at once.
     pub(crate) fn clients_are_answered(&self) -> bool {
-        let mut clients = self.clients.iter().zip(&self.nemesis.answered_before);
-        clients.all(|(client, before)| client.is_satisfied() && client.answered > *before)
+        self.clients.iter().zip(&self.nemesis.answered_before).all(|(client, before)| {
+            client.answered > *before
+                && client.waits_since().is_none_or(|since| since > self.nemesis.progress_from)
+        })
     }
 
     pub(crate) fn all_agree(&self) -> bool {
@@ -600,7 +624,8 @@ impl World {
                 process.map(|process| process.controller.election().standing())
             );
         }
-        for (client, before) in self.clients.iter().zip(&self.nemesis.answered_before) {
+        for (number, client) in self.clients.iter().enumerate() {
+            let before = self.nemesis.answered_before.get(number).unwrap_or(&0);
             let (state, more) = (client.state(), client.answered - before);
             let _ = write!(text, "\n    client: {state:?}, {more} answers since, ");
             text += if client.is_satisfied() { "nothing open" } else { "waits" };

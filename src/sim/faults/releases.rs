@@ -1,6 +1,6 @@
 //! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 7.
 //!
-//! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In half of the other
+//! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In some other
 //! runs, a node whose disk is replaced comes back with one for a while.
 //!
 //! # Invariants
@@ -11,36 +11,49 @@
 use super::nemesis::Phase;
 use crate::campaigns::upgrade::NEW_VERSION;
 use crate::check::Violation;
+use crate::features::Feature;
 use crate::host::machine::Machine;
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::levels::{
     LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL,
 };
-use quorate_base::mutants::Mutant;
 use quorate_base::types::Nanos;
 
 /// How long a node keeps the older release, ns.
 const OLD_NS: u64 = 1500 * Nanos::MILLISECOND;
 
+impl Plan {
+    /// The level of the older release on `node`. Some runs mix two older releases, and may switch twice.
+    pub(crate) fn older_level(&self, node: usize) -> u64 {
+        let mixed = if node == 0 { OUTPUT_LEVEL } else { SERVICE_LEVEL };
+        let unfinalized = [SERVICE_LEVEL, OUTPUT_LEVEL, mixed, LEVEL_4];
+        let drawn = if self.mutant.is_none() && self.chance("finalized-before", 25) {
+            self.pick("older-level", &[LEVEL_5, LEVEL_6, LEVEL_7])
+        } else {
+            self.pick("older-level", &unfinalized)
+        };
+        // Clients use only what the cluster offers from its start.
+        let needs = [
+            (Feature::Gateway, LEVEL_4),
+            (Feature::StrictOrder, LEVEL_6),
+            (Feature::Names, LEVEL_7),
+        ];
+        let needs = needs.into_iter().filter(|(feature, _)| self.uses(*feature));
+        needs.fold(drawn, |level, (_, needed)| level.max(needed))
+    }
+}
+
 impl Machine {
     /// The feature level of the node's release.
     pub(crate) fn feature_level(&self, plan: &Plan) -> u64 {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
-        let was_finalized = plan.seed % 5 == 4 && plan.mutant.is_none();
-        let previous = match plan.seed % 3 {
-            _ if !was_finalized => LEVEL_4,
-            0 => LEVEL_5,
-            1 => LEVEL_6,
-            _ => LEVEL_7,
-        };
-        match (plan.seed % 3, self.node) {
-            _ if self.finalizing.is_rolled_back() => previous,
-            _ if !is_old || plan.guest.is_some() => NEWEST_LEVEL,
-            _ if plan.seed % 5 == 2 || was_finalized => previous,
-            // Some runs mix two older releases, and may switch twice.
-            (1, _) | (2, 0) => OUTPUT_LEVEL,
-            _ => SERVICE_LEVEL,
+        if self.finalizing.is_rolled_back() {
+            plan.older_level(self.node).max(LEVEL_4)
+        } else if is_old && plan.guest.is_none() {
+            plan.older_level(self.node)
+        } else {
+            NEWEST_LEVEL
         }
     }
 }
@@ -48,9 +61,7 @@ impl Machine {
 impl World {
     /// May install the older release on a wiped node, which starts at `at`.
     pub(crate) fn install_old_release(&mut self, node: usize, at: Nanos) {
-        let chosen = self.plan.seed.is_multiple_of(2)
-            && self.plan.guest.is_none()
-            && self.plan.allows(&[Mutant::AdmitOldRelease]);
+        let chosen = self.plan.uses(Feature::OldRelease);
         let mut others = self.machines.iter().filter(|machine| machine.node != node);
         if chosen && others.all(|machine| machine.files.0.has_level(NEWEST_LEVEL)) {
             self.machines[node].old_release_until = Some(at.plus(OLD_NS / self.plan.pace));

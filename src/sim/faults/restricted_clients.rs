@@ -4,7 +4,7 @@
 use super::nemesis::Phase;
 use crate::faults::{Fault, Strike};
 use crate::workload::client::SimClient;
-use crate::world::plan::Plan;
+use crate::workload::load::BATCH_COMMANDS_MAX;
 use crate::world::{Event, World};
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
@@ -25,15 +25,6 @@ pub(crate) struct Restrictions {
 impl Restrictions {
     pub(super) fn new(seed: u64) -> Self {
         Self { random: Prng::new(seed ^ 0x4F50_454E), last: None }
-    }
-}
-
-impl Plan {
-    /// Enables the restrictions in a third of the runs, using a separate random generator.
-    pub(crate) fn draw_restrictions(&mut self) {
-        let happens = Prng::new(self.seed ^ 0x444F_4F52).below(3) == 0 && self.nodes > 1;
-        let bit = Fault::OneDoor.bit();
-        self.faults = if happens { self.faults | bit } else { self.faults & !bit };
     }
 }
 
@@ -71,10 +62,13 @@ impl World {
         }
         let client = self.faults.restrictions.random.below(self.plan.clients as u64) as usize;
         let reachable = self.faults.restrictions.random.below(self.plan.nodes as u64) as usize;
+        if !self.belongs(reachable) {
+            return; // a removed node knows no leader
+        }
         self.trace.line(self.now, || format!("client {client} reaches node {reachable} alone"));
         self.restrict_client(client, reachable, true);
         let restricted = &mut self.clients[client];
-        restricted.budget += 2 * REPLIES_MIN;
+        restricted.budget += 2 * REPLIES_MIN * BATCH_COMMANDS_MAX;
         self.faults.restrictions.last = Some((client, restricted.answered + REPLIES_MIN));
     }
 
@@ -103,9 +97,7 @@ mod tests {
 
     /// Runs a quiet cluster whose only fault restricts clients to one node.
     fn with_restricted_clients(forward: bool) -> crate::Outcome {
-        let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.far.0 == 0;
-        let mut plan =
-            (0..100).map(|seed| Plan::draw(seed, Some(3))).find(ordinary).expect("many are");
+        let mut plan = crate::Plan::fixed(0, 3);
         plan.only(&[Fault::OneDoor]);
         plan.forward = forward;
         (plan.clients, plan.readers, plan.fault_gap_ns) = (2, 0, 1_000 * Nanos::SECOND);

@@ -1,4 +1,5 @@
-//! Commands that take simulated time, so that cores rest between them and leaders send stall notices.
+//! Commands and queries that take simulated time, so that sessions take turns, cores rest and leaders
+//! send stall notices.
 //!
 //! A duty cycle still runs in an instant. The core then sleeps for the time of its commands, and the
 //! other threads see its old applied position until it wakes.
@@ -6,19 +7,22 @@
 use core::cell::Cell;
 use core::sync::atomic::Ordering::Relaxed;
 
-use super::Fault;
 use super::nemesis::Phase;
+use crate::features::Feature;
 use crate::host::machine::Part;
+use crate::workload::load::CLIENTS_MAX;
+use crate::workload::requests::Question;
 use crate::world::World;
 use crate::world::plan::Plan;
+use quorate_base::link::QueryId;
 use quorate_base::types::Nanos;
+use quorate_replica::clients::queries::{Asked, Ran};
 
-/// One seed in this many has slow commands.
-const SEEDS_EVERY: u64 = 7;
-
-// The core's clock is a function without arguments. Both values last for one duty cycle.
+// The core's clock is a function without arguments. These values last for one duty cycle.
 thread_local! {
     static ACTIVE: Cell<Option<SlowCommands>> = const { Cell::new(None) };
+    static COST_NS: Cell<[u64; CLIENTS_MAX]> = const { Cell::new([0; CLIENTS_MAX]) };
+    static SLOW_QUERY: Cell<Option<QueryId>> = const { Cell::new(None) };
     static SPENT_NS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -34,6 +38,8 @@ pub(crate) struct SlowCommands {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applying {
     pub(crate) since: Nanos,
+    /// The slow query that it runs, if it runs one.
+    pub(crate) query: Option<QueryId>,
     /// The applied position after that command.
     end: u64,
 }
@@ -41,19 +47,29 @@ pub(crate) struct Applying {
 impl SlowCommands {
     /// Their time is enough for a rest, for a stall notice or for an election.
     pub(crate) fn of(plan: &Plan) -> Option<Self> {
-        let is_ordinary = plan.is_plain() && plan.allows(&[]) && !plan.streams && !plan.sites;
-        let is_chosen = plan.seed % SEEDS_EVERY == 3 && plan.has(Fault::Pause);
-        let percent = [15, 60, 120][(plan.seed / SEEDS_EVERY % 3) as usize];
-        let ns = plan.leader_timeout_ns / 100 * percent;
-        (is_ordinary && is_chosen).then_some(Self { every: 53, ns, nodes: u32::MAX })
+        let ns = plan.leader_timeout_ns / 100 * plan.pick("stall-percent", &[15, 60, 120]);
+        plan.uses(Feature::StallingCommands).then_some(Self { every: 53, ns, nodes: u32::MAX })
     }
 }
 
 /// Takes the time of the command with this number.
 pub(crate) fn spend(number: u64) {
+    let cost_ns = COST_NS.get().get((number >> 32) as usize).copied();
+    SPENT_NS.set(SPENT_NS.get() + cost_ns.unwrap_or(0));
     if let Some(slow) = ACTIVE.get().filter(|slow| number.is_multiple_of(slow.every)) {
         SPENT_NS.set(SPENT_NS.get() + slow.ns);
     }
+}
+
+/// Runs a query in the time that it asks for. A real panic would need the runtime's thread.
+pub(crate) fn run_query(asked: Asked<'_>, query: &mut (dyn FnMut() + Send)) -> Ran {
+    let Question { cost_ns, panics, .. } = Question::decode(asked.request);
+    query();
+    if cost_ns > 0 {
+        SPENT_NS.set(SPENT_NS.get() + cost_ns);
+        SLOW_QUERY.set(Some(asked.id));
+    }
+    Ran { has_panicked: panics, ns: cost_ns }
 }
 
 impl World {
@@ -63,9 +79,13 @@ impl World {
         let slow = slow.filter(|it| self.phase == Phase::Chaos && it.nodes >> node & 1 == 1);
         ACTIVE.set(slow);
         SPENT_NS.set(0);
+        SLOW_QUERY.set(None);
+        let load = self.plan.load;
+        COST_NS.set(load.cost_ns);
         let process = self.process(node);
-        if slow.is_some() {
-            process.core.time_batches(|| Nanos(SPENT_NS.get()), true);
+        if !process.is_timed && (slow.is_some() || load.cost_ns != [0; CLIENTS_MAX]) {
+            process.is_timed = true;
+            process.core.time_batches(|| Nanos(SPENT_NS.get()), load.times_each_entry);
         }
         let applied = &process.shared.words().applied;
         if let Some(applying) = process.applying.take() {
@@ -80,15 +100,17 @@ impl World {
             return;
         }
         self.coverage.hit("slow-command", 1);
+        self.coverage.hit("slow-query", SLOW_QUERY.get().is_some().into());
         let since = self.now;
         self.machines[node].paused_until[Part::Core as usize] = since.plus(SPENT_NS.get());
         let process = self.process(node);
         let end = process.shared.words().applied.swap(before, Relaxed);
-        process.applying = Some(Applying { since, end });
+        process.applying = Some(Applying { since, query: SLOW_QUERY.get(), end });
     }
 }
 
 /// The core's cycle is over. What the checkers and the other threads apply takes no time.
 pub(crate) fn stop_clock() {
     ACTIVE.set(None);
+    COST_NS.set([0; CLIENTS_MAX]);
 }

@@ -51,7 +51,7 @@ pub enum Story {
 }
 
 impl Story {
-    /// The stories that a plan's main random generator chooses from.
+    /// The stories that a run with two stories draws from.
     pub const ALL: &'static [Self] = &[
         Self::Rivals,
         Self::Usurped,
@@ -67,7 +67,7 @@ impl Story {
         Self::Echoes,
         Self::Founders,
     ];
-    /// The stories that a separate generator may substitute, which leaves other seeds unchanged.
+    /// The stories that are only told alone.
     pub const APART: &'static [Self] = &[Self::Heir, Self::Foundling, Self::Riddled];
 
     /// The name used with `--story`.
@@ -105,7 +105,13 @@ impl Story {
         match mutant {
             Mutant::CountOldAcks => Some(Self::Returning),
             Mutant::VoteOnOldPositions => Some(Self::LateLook),
-            Mutant::ForgetVote => Some(Self::Rivals),
+            Mutant::ForgetVote | Mutant::VoteTwice => Some(Self::Rivals),
+            Mutant::ReadmitAnyLife => Some(Self::LateWords),
+            Mutant::KeepCleanMark => Some(Self::CleanThenDark),
+            Mutant::PriorityBeatsRecency | Mutant::NoLeaderSync => Some(Self::NeverLeads),
+            Mutant::MixGenerations => Some(Self::Foundling),
+            Mutant::AnswerWithoutQuorum | Mutant::ConfirmWithoutQuorum => Some(Self::Usurped),
+            Mutant::LateChunk => Some(Self::Heir),
             Mutant::KeepOldRanges => Some(Self::Riddled),
             _ => None,
         }
@@ -131,7 +137,7 @@ impl Story {
     }
 
     /// Adapts a plan to the story.
-    pub(crate) fn set_up(self, plan: &mut Plan, random: &mut Prng) {
+    fn set_up(self, plan: &mut Plan, random: &mut Prng) {
         match self {
             Self::LateLook => plan.look_ns = 10 * MS,
             Self::HandedRound => {
@@ -194,6 +200,34 @@ impl Story {
             Self::Riddled => builder.riddled(),
         }
         builder.strikes
+    }
+}
+
+impl Plan {
+    pub(crate) fn draw_stories(&self) -> Vec<Story> {
+        if self.chance("story-apart", 25) {
+            return vec![self.pick("story", Story::APART)];
+        }
+        let mut stories = vec![self.pick("story", Story::ALL)];
+        if self.chance("two-stories", 25) {
+            stories.push(self.pick("second-story", Story::ALL));
+        }
+        stories
+    }
+
+    /// Adapts the run to its first story: busy clients, and usually few random faults.
+    pub(crate) fn set_up_stories(&mut self) {
+        self.start_wait_ns = self.pick("start-wait", &[100 * MS, Nanos::SECOND]);
+        self.think_ns = self.pick("think", &[1, 3]) * MS;
+        self.chaos_ns = (4 + self.below("duration", 6)) * Nanos::SECOND;
+        self.commands = 2_000 / self.clients as u64;
+        if self.chance("rare-faults", 75) {
+            self.fault_gap_ns = 4 * Nanos::SECOND;
+        }
+        if let Some(&story) = self.stories.first() {
+            let mut random = self.random("story-set-up");
+            story.set_up(self, &mut random);
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lets clients claim each other's sessions during the faults, in one run of four.
+//! Lets clients claim each other's sessions during the faults.
 //!
 //! The client that loses its session stays alive. It may be paused, so that it returns after a failover.
 //! The claim is often followed at once by a crash of the leader or of the claiming client, or by a second
@@ -6,11 +6,10 @@
 
 use super::nemesis::Phase;
 use crate::faults::{Fault, Strike};
-use crate::host::machine::SESSIONS_MAX;
+use crate::features::Feature;
 use crate::workload::client::Claim;
-use crate::world::plan::Plan;
 use crate::world::{Event, World};
-use quorate_base::mutants::Mutant;
+use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
 
@@ -27,44 +26,19 @@ impl Takeovers {
     }
 }
 
-impl Plan {
-    /// Whether clients claim each other's sessions, which needs feature level 5.
-    pub(crate) fn has_takeovers(&self) -> bool {
-        use Mutant::{
-            KeepReplacedChannel, NameWithoutFence, OverlookTakeover, ReplyUncompared,
-            ShareGatewaySession, WelcomeReplaced,
-        };
-        self.seed > 1
-            && !self.upgrade
-            && !self.streams
-            && self.guest.is_none()
-            && (self.mutant.is_some() || Prng::new(self.seed ^ 0x5441_4B45).below(4) == 0)
-            && self.allows(&[
-                KeepReplacedChannel,
-                OverlookTakeover,
-                ReplyUncompared,
-                WelcomeReplaced,
-                ShareGatewaySession,
-                NameWithoutFence,
-            ])
-    }
-
-    /// Whether clients open their sessions with a name, and take them over with it.
-    pub(crate) fn has_names(&self) -> bool {
-        self.has_takeovers()
-            && (self.mutant.is_some() || Prng::new(self.seed ^ 0x4E41_4D45).below(2) == 0)
-            && self.allows(&[Mutant::NameWithoutFence])
-    }
-}
-
 impl World {
     pub(crate) fn draw_takeover(&mut self) {
-        if self.plan.has_takeovers() {
+        if self.plan.uses(Feature::Takeovers) {
             let at = self
                 .now
                 .plus(self.faults.takeovers.random.below(2 * self.plan.chaos_ns / CLAIMS) + 1);
             self.schedule(at, Event::Takeover(None));
         }
+    }
+
+    /// Below level 5, nothing fences a client or compares its commands.
+    pub(super) fn has_fencing(&self) -> bool {
+        !self.plan.upgrade || self.machines.iter().all(|machine| machine.files.0.has_level(LEVEL_5))
     }
 
     /// Lets a client claim the session of `owner`, or of a random client.
@@ -75,14 +49,18 @@ impl World {
         if owner.is_none() {
             self.draw_takeover();
         }
+        if !self.has_fencing() {
+            return;
+        }
         let random = &mut self.faults.takeovers.random;
         let [other, mut claimer] =
             [(); 2].map(|()| random.below(self.clients.len() as u64) as usize);
         let owner = owner.unwrap_or(other);
-        let how = [Claim::TakeOver, Claim::Resend, Claim::Careless][random.below(3) as usize];
+        // Commands from below level 5 have no digests, so a careless client would get their replies.
+        let kinds = if self.plan.upgrade && self.plan.older_level(0) < LEVEL_5 { 2 } else { 3 };
+        let how = [Claim::TakeOver, Claim::Resend, Claim::Careless][random.below(kinds) as usize];
         // The session that the claimer abandons stays until it times out; leave room for new ones.
-        let lives: u64 = self.clients.iter().map(|client| client.lives).sum();
-        if lives >= SESSIONS_MAX as u64 / 2
+        if !self.may_abandon_session()
             || self.clients[owner].credential != self.clients[claimer].credential
             || self.plan.has_gateway(owner) && claimer % 2 == 0
         {

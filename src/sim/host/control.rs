@@ -12,6 +12,7 @@ use super::machine::{GROUP, Part, Process, Stopping};
 use super::steps::SUPERVISOR_NS;
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
+use crate::features::Feature;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
 use quorate_base::frame::members::ListedMember;
@@ -85,7 +86,7 @@ impl World {
         if let Some(applying) = process.applying {
             process.handle(Input::Stall(CoreSample {
                 cycle_ns: now.since(applying.since),
-                query: None,
+                query: applying.query.map(|query| (query, now.since(applying.since))),
             }));
         }
         for bytes in datagrams {
@@ -365,7 +366,7 @@ impl World {
         let ends = (Endpoint::Node(node), Endpoint::Node(to));
         let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);
         for delivery in deliveries.into_iter().flatten() {
-            let changed = delivery.corrupt && self.plan.is_keyed();
+            let changed = delivery.corrupt && self.plan.uses(Feature::Keys);
             let bytes = if changed { self.changed(&bytes, 0) } else { Rc::clone(&bytes) };
             self.schedule(self.now.plus(delivery.after_ns), Event::Control { to, bytes });
         }

@@ -18,6 +18,7 @@ use crate::campaigns::finalize::Finalizing;
 use crate::campaigns::skipping::Poison;
 use crate::faults::identities::identity_link;
 use crate::faults::members::configured;
+use crate::features::Feature;
 use crate::workload::ledger::Ledger;
 use crate::workload::service::SimService;
 use crate::world::keyed::{Witness, guard};
@@ -63,7 +64,7 @@ use quorate_journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use quorate_journal::sync::{Syncer, SyncerSettings};
 use quorate_journal::{HeapHotTier, HeapMemory, HeapView};
 use quorate_machine::service::BookLimits;
-use quorate_machine::session::{Locations, SessionLimits, State, StateLimits};
+use quorate_machine::session::{Locations, State};
 use quorate_node::parts::{Connections, Parts, RecoveredLog, ReplayedState};
 use quorate_node::replay::{OutputSetup, Recovery, RecoveryStart, Replay, recover, replay};
 use quorate_node::settings::{NodeMember, NodeSettings, Seeds};
@@ -77,16 +78,9 @@ use quorate_stream::auth::authenticator::Authenticator;
 
 /// The group id of all simulated nodes.
 pub(crate) const GROUP: GroupId = GroupId(0x5147_0001);
-pub(crate) const SESSIONS_MAX: usize = 32;
-/// Size of the client channel buffer pool in full-length and in short runs, in bytes.
-const CHANNEL_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
+/// The smallest pool for client channels that a node may have.
+const CHANNEL_POOL_BYTES: usize = 4 << 20;
 const COMMAND_BYTES_MAX: usize = 8192;
-const REPLY_BYTES_MAX: usize = 64;
-/// Room for the longest replies to all unanswered commands of a guest's clients.
-const GUEST_REPLY_SPACE_BYTES: usize = 36 << 20;
-/// Capacity for timers and for events in short runs. Nodes restart so often there that clearing
-/// larger tables would dominate the run time.
-const SHORT_EFFECTS_MAX: usize = 512;
 /// The scrub interval in runs with and without corruption of running nodes, ns.
 const SCRUB_NS: (u64, u64) = (300 * Nanos::MILLISECOND, 5 * Nanos::SECOND);
 /// The thresholds at which a disk counts as low on space, and as stalled.
@@ -169,6 +163,8 @@ pub(crate) struct Process {
     /// A core status that control sampled before it was delayed, and the time of the sample.
     pub(crate) looked: Option<(CoreStatus, Nanos)>,
     pub(crate) applying: Option<crate::faults::slow_commands::Applying>,
+    /// The core has been given the clock of slow commands.
+    pub(crate) is_timed: bool,
     pub(crate) stopping: Stopping,
     /// Why the node is stopping, if it will restart by itself.
     pub(crate) restart: Option<Restart>,
@@ -480,7 +476,8 @@ impl Machine {
         output_wake: Option<&Arc<WakeFlag>>,
     ) -> Result<(State<SimService>, Replay<MemoryDisk>), RecoveryError> {
         let build = self.build;
-        let state_of = |ledger| State::new(SimService::of(plan, build, ledger), limits(plan));
+        let state_of =
+            |ledger| State::new(SimService::of(plan, build, ledger), plan.state_limits());
         let ledger = Ledger::of(plan, Arc::clone(&self.twist), build).poisoned(&self.poison);
         let mut state = state_of(ledger);
         state.expect(&self.records(plan).unwrap_or_default().checkpoints());
@@ -538,7 +535,7 @@ impl Machine {
         (store, unapplied): (Arc<NodeStateStore<MemoryFile>>, Unapplied<Markers>),
         recovered: Recovered<HeapMemory, HeapView>,
     ) -> Result<Process, RecoveryError> {
-        let wake_flag = plan.publishes().then(Arc::<WakeFlag>::default);
+        let wake_flag = plan.uses(Feature::Publishing).then(Arc::<WakeFlag>::default);
         let (mut state, Replay { replayed, output, pause, .. }) =
             self.bring_up(plan, &recovered, wake_flag.as_ref())?;
         let record = |entry| unapplied.record(entry).expect("the files are in memory");
@@ -570,12 +567,12 @@ impl Machine {
             .unzip();
         let (recorder, checkpoints) =
             self.records(plan).map(|records| Recorder::new(self.disk.clone(), records)).unzip();
-        let (names, name_channels) = plan.has_name_operator().then(NameLink::new).unzip();
+        let (names, name_channels) = plan.uses(Feature::NameChanges).then(NameLink::new).unzip();
         let (identity_changes, identities) = identity_link(plan, names).unzip();
         let connections = Connections {
             shared: Arc::clone(&shared),
             wakers: CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() },
-            outlet: plan.effects().then_some(outlet),
+            outlet: plan.uses(Feature::Effects).then_some(outlet),
             output: tap,
             recorder: checkpoints,
             identities,
@@ -583,8 +580,12 @@ impl Machine {
         };
         let started_at = self.clock.choice_time(boot_time);
         let settings = NodeSettings { started_at, ..self.settings(plan, seed) };
-        let Parts { core, syncer, allocator, control } =
+        let Parts { mut core, syncer, allocator, control } =
             Parts::new(&settings, log, replayed, self.network(plan), connections);
+        core.set_pack_runs(!plan.uses(Feature::UnpackedRuns));
+        if plan.uses(Feature::SlowQueries) {
+            core.set_query_runner(crate::faults::slow_commands::run_query);
+        }
         let modes = self.start_modes(plan, control.settings.election.promised);
         let (controller, control_link) = control.start(boot_time, modes);
         let node_ids = || (0..plan.nodes as u16).map(NodeId);
@@ -617,6 +618,7 @@ impl Machine {
             persisting: None,
             looked: None,
             applying: None,
+            is_timed: false,
             stopping: Stopping::No,
             restart: None,
             event_receiver,
@@ -639,7 +641,6 @@ impl Machine {
                 endpoints: [data.to_string(), data.to_string()],
             }
         };
-        let is_short = plan.is_short() && plan.guest.is_none();
         NodeSettings {
             group: GROUP,
             node: NodeId(self.node as u16),
@@ -651,7 +652,7 @@ impl Machine {
             command_bytes_max: COMMAND_BYTES_MAX,
             durability: plan.durability,
             hash_interval: HASH_INTERVAL,
-            limits: limits(plan),
+            limits: plan.state_limits(),
             book: BookLimits::default(),
             heartbeat_ns: plan.heartbeat_ns,
             leader_timeout_ns: plan.leader_timeout_ns,
@@ -660,7 +661,7 @@ impl Machine {
             primary_doublings: self.primary_doublings,
             session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
             multicast: plan.multicast,
-            client_pool_bytes: if is_short { CHANNEL_POOL_BYTES.1 } else { CHANNEL_POOL_BYTES.0 },
+            client_pool_bytes: CHANNEL_POOL_BYTES,
             sync_batch_bytes_max: SyncerSettings::new(GROUP, plan.segment_bytes).batch_bytes_max,
             segments_ahead: 1,
             terms_max: plan.terms_max,
@@ -686,28 +687,4 @@ impl Process {
 fn incoming_settings(plan: &Plan) -> IncomingSettings {
     let segment_bytes = plan.segment_bytes;
     IncomingSettings { group: GROUP, segment_bytes, mutants: plan.mutants() }
-}
-
-pub(crate) fn limits(plan: &Plan) -> StateLimits {
-    if plan.guest.is_some() {
-        let (sessions_max, in_flight_max) = (SESSIONS_MAX, plan.in_flight);
-        let sessions = SessionLimits {
-            sessions_max,
-            in_flight_max,
-            reply_bytes_total: GUEST_REPLY_SPACE_BYTES,
-            ..SessionLimits::default()
-        };
-        return StateLimits { sessions, ..StateLimits::default() };
-    }
-    let sessions = SessionLimits {
-        sessions_max: SESSIONS_MAX,
-        in_flight_max: plan.in_flight,
-        reply_bytes_total: 64 * 1024,
-        session_reply_bytes: 16 * 1024,
-    };
-    let whole =
-        StateLimits { sessions, reply_bytes_max: REPLY_BYTES_MAX, ..StateLimits::default() };
-    let short =
-        StateLimits { timers_max: SHORT_EFFECTS_MAX, events_max: SHORT_EFFECTS_MAX, ..whole };
-    if plan.is_short() { short } else { whole }
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use super::machine::{GROUP, Machine, Part, WakeFlag};
 use crate::check::Violation;
+use crate::features::Feature;
 use crate::world::World;
 use crate::world::plan::Plan;
-use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, NodeId, Position, Timestamp};
 use quorate_journal::Disk;
 use quorate_journal::output::fetch::HistoryFetch;
@@ -17,8 +17,6 @@ use quorate_journal::output::{
 use quorate_journal::segment::files::LogFiles;
 use quorate_journal::storage::memory_disk::MemoryDisk;
 
-/// Seeds with this remainder modulo 4 publish.
-const PUBLISHES_OF_FOUR: u64 = 3;
 const KIB: usize = 1024;
 /// In runs with corruption, one write in this many is followed by a flipped bit in an output file.
 const ROTS_EVERY: u64 = 64;
@@ -42,23 +40,9 @@ impl SimOutput {
 }
 
 impl Plan {
-    /// Whether the service publishes. It does not when an unrelated bug is planted, so that the seeds
-    /// recorded for those bugs stay valid.
-    pub(crate) fn publishes(&self) -> bool {
-        use Mutant::{OverlookOutputHole, PublishRolledBack, RepeatOutput, SkipOutput};
-        let of_output = |mutant| {
-            matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack | OverlookOutputHole)
-        };
-        self.streams
-            || matches!(self.mutant, Some(Mutant::MarkWholeRun | Mutant::RollBackRunOutput))
-            || (self.guest.is_none()
-                && self.seed % 4 == PUBLISHES_OF_FOUR
-                && self.mutant.is_none_or(of_output))
-    }
-
     /// Small sizes, so that segments close and the queue fills. Half of the runs keep everything.
     pub(crate) fn output_settings(&self) -> OutputSettings {
-        let size_bytes = self.seed / 4 % 2 * 48 * KIB as u64;
+        let size_bytes = self.pick("output-retention", &[0, 48 * KIB as u64]);
         let usual = OutputSettings {
             segment_bytes: 16 * KIB as u64,
             block_bytes: 2 * KIB,
@@ -67,7 +51,11 @@ impl Plan {
             backlog_bytes: 32 * KIB,
             queue_bytes: 32 * KIB,
             // With bursts, it fills inside runs.
-            entry_bytes: if self.bursts() && !self.streams { 31 * KIB } else { 16 * KIB },
+            entry_bytes: if self.uses(Feature::Bursts) && !self.streams {
+                31 * KIB
+            } else {
+                16 * KIB
+            },
             mutants: self.mutants(),
             ..OutputSettings::new(GROUP, OutputRetention::new(size_bytes, 0))
         };

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use super::machine::{GROUP, Machine, limits};
+use super::machine::{GROUP, Machine};
 use crate::campaigns::backlog::SlowReplay;
 use crate::workload::ledger::Ledger;
 use crate::workload::service::SimService;
@@ -50,7 +50,7 @@ impl Worker {
         let settings = SnapshotSettings {
             group: GROUP,
             segment_bytes: plan.segment_bytes,
-            limits: limits(plan),
+            limits: plan.state_limits(),
             interval_bytes: bytes,
             kept: 2,
         };

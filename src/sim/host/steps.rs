@@ -14,6 +14,7 @@ use quorate_control::controller::Input;
 use quorate_journal::recovery::RecoveryError;
 use quorate_journal::segment::allocator::AllocatorEvent;
 use quorate_journal::state::node_state::CleanMark;
+use quorate_replica::waits::Cause;
 use quorate_replica::{Now, RoleState};
 
 /// Longest sleep of the sync thread while there are unsynced bytes, ns.
@@ -67,6 +68,11 @@ impl World {
         }
         let machine = &mut self.machines[node];
         let process = machine.process.as_mut().expect("it runs");
+        process.core.report_holds(at, &mut |hold, _| {
+            let is_turn = hold.cause == Cause::Overload;
+            self.coverage.hit(if is_turn { "held-for-turn" } else { "held-for-events" }, 1);
+            true
+        });
         let observed = process.core.observe();
         self.trace.event(self.now, [observed.tail.position.0, observed.commit.0.0, work as u64]);
         let (control, sync) = (process.control_wake.take(), process.sync_wake.take());
@@ -371,6 +377,7 @@ impl World {
             self.pace.answers += 1;
             self.pace.waited_ns += waited_ns;
             self.pace.longest_wait_ns = self.pace.longest_wait_ns.max(waited_ns);
+            self.coverage.hit(ended.reported.state().unwrap_or("answered"), 1);
             self.checks.ended(self.now, ended)?;
             self.faults.credentials.check(self.clients[client].credential, ended)?;
             if let Some(lost) = &mut self.lost {

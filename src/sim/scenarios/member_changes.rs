@@ -5,6 +5,7 @@ use super::nemesis::{corrupt_first_segment, long_log};
 use super::stage::Stage;
 use super::{Fault, MS, Script};
 use crate::check::Violation;
+use crate::features::Feature;
 use crate::host::machine::Part;
 use crate::world::Event;
 use quorate_base::frame::members::{ListedMember, MemberRole};
@@ -42,8 +43,7 @@ fn removed_node_need_not_hold_later_commands() -> Result<(), Violation> {
 #[test]
 fn overdue_timer_of_a_removed_leader_does_not_delay_the_end_of_a_run() -> Result<(), Violation> {
     let mut script = Script::of(3);
-    script.plan.seed = 2;
-    assert!(script.plan.effects());
+    script.plan.features.add(Feature::Effects);
     let mut stage = script.serving();
     let first_timer = |stage: &Stage| {
         stage.process(0).core.state().effects().timers.first().map(|timer| timer.due)

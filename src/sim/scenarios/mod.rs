@@ -37,7 +37,6 @@ mod terms;
 use super::Plan;
 use crate::faults::{Fault, Strike};
 use crate::world::{Outcome, run_script};
-use quorate_base::link::{Durability, DurabilityLevel};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::Nanos;
 
@@ -56,18 +55,7 @@ struct Script {
 impl Script {
     /// A cluster at default durability with three clients and no random faults.
     fn of(nodes: usize) -> Self {
-        let mut plan = Plan::draw(1, Some(nodes));
-        plan.priorities = vec![1; nodes];
-        plan.durability =
-            Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory };
-        (plan.clients, plan.commands, plan.in_flight, plan.readers) = (3, 400, 4, 0);
-        (plan.think_ns, plan.command_bytes_max) = (10 * MS, 64);
-        (plan.loss, plan.duplicate, plan.corrupt, plan.detour) = (0, 0, 0, (0, 1));
-        (plan.delay_ns, plan.sync_ns) = ((20_000, 50_000), MS);
-        (plan.chaos_ns, plan.fault_gap_ns) = (SCRIPT_NS, u64::MAX / 4);
-        (plan.look_ns, plan.start_wait_ns) = (0, Nanos::SECOND);
-        (plan.stories, plan.solo, plan.stops) = (Vec::new(), false, false);
-        plan.crash_hints = false;
+        let plan = Plan { chaos_ns: SCRIPT_NS, ..Plan::fixed(1, nodes) };
         Self { plan, strikes: Vec::new() }
     }
 

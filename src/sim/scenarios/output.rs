@@ -1,11 +1,14 @@
 //! Subscribers see exactly the published messages, and the checker notices when they do not.
 
+use crate::features::{Feature, Overrides};
 use crate::world::plan::Plan;
 use crate::{Coverage, run};
 use quorate_base::mutants::Mutant;
 
 fn publishing(worlds: usize) -> impl Iterator<Item = Plan> {
-    (0..).map(|seed| Plan::draw_short(seed, None)).filter(Plan::publishes).take(worlds)
+    (0..)
+        .map(|seed| Overrides::only(&[Feature::Short, Feature::Publishing]).plan(seed))
+        .take(worlds)
 }
 
 #[test]

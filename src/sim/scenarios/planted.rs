@@ -2,8 +2,8 @@
 //! detect the planted bug.
 
 use crate::faults::stories::Story;
+use crate::features::Overrides;
 use crate::run;
-use crate::world::plan::Plan;
 use quorate_base::mutants::Mutant;
 
 /// The number of seeds to try.
@@ -16,9 +16,9 @@ fn decides(story: Story, mutant: Mutant, checker: &str) {
 
 /// Like `decides`, but starts at the seed `first`, shortly before the first known to fail.
 fn decides_from(first: u64, story: Story, mutant: Mutant, checker: &str) {
+    let search = Overrides { story: Some(story), ..Overrides::only(&[]) }.searching(mutant);
     for seed in first..first + WORLDS {
-        let mut plan = Plan::telling(seed, story);
-        plan.mutant = Some(mutant);
+        let mut plan = search.plan(seed);
         let Some((_, violation)) = run(&plan, false).violation else { continue };
         assert_eq!(violation.checker, checker, "{seed}: {violation:?}");
         plan.mutant = None;

@@ -14,7 +14,7 @@ const STEPS: [(usize, bool); 8] =
 fn two_sites() -> Script {
     let mut script = Script::of(6);
     script.plan = script.plan.with_sites();
-    script.plan.only(&[]);
+    script.plan.site_period_ns = 1000 * MS;
     (script.plan.chaos_ns, script.plan.clients) = (1990 * MS, 1);
     script
 }

@@ -4,6 +4,7 @@
 use super::retention::trimming;
 use super::{Fault, MS, Played, Script};
 use crate::Plan;
+use crate::features::Feature;
 use crate::world::{Event, World};
 use quorate_base::types::Nanos;
 use quorate_journal::snapshot::{snapshot_name, snapshots};
@@ -159,8 +160,7 @@ fn snapshots_do_not_slow_clients() {
 #[test]
 fn service_events_stay_in_order_across_failovers() {
     let mut script = Script::of(3);
-    script.plan.seed = 2; // a seed with timers and events
-    assert!(script.plan.effects());
+    script.plan.features.add(Feature::Effects);
     for at in [1_000, 1_800, 2_600, 3_400] {
         script = script.at(at, Fault::Crash, 0, 400);
     }

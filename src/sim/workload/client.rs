@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use super::guest::Requests;
-use super::ledger::{Ledger, REFUSED};
 use super::library::{Entry, Library};
 use super::reader::Wrote;
-use crate::check::{Note, Noted, command_hash};
+use super::requests::{Commands, Question};
+use crate::check::{Note, Noted};
 use crate::faults::identities::prover;
+use crate::features::Feature;
 use crate::host::clock::Clock;
 use crate::host::machine::GROUP;
 use crate::world::keyed::guard;
@@ -16,7 +17,7 @@ use crate::world::plan::Plan;
 use crate::world::wire::{Endpoint, SharedPort, SimNetwork};
 use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
-use quorate_base::types::{ClientSequence, Generation, Nanos, SessionId, Timestamp};
+use quorate_base::types::{ClientSequence, Generation, Nanos, Sequence, SessionId, Timestamp};
 use quorate_client::{
     ClientSettings, ClientState, GATHER_NS, Outcome, Refusal, Request, SeenHistory, SessionTicket,
 };
@@ -37,6 +38,8 @@ pub(crate) enum ClientResult {
     },
     /// The command was refused by the service.
     Refused { number: u64 },
+    /// The engine refused the command, because a table or a queue was full.
+    NoRoom { number: u64, why: Rejection },
     /// The command missed its deadline.
     Expired { number: u64 },
     /// A query's reply: the number of applied commands.
@@ -50,6 +53,18 @@ pub(crate) enum ClientResult {
     Wrong(Outcome),
 }
 
+impl ClientResult {
+    /// The name of the rare state that it shows, for the coverage.
+    pub(crate) const fn state(self) -> Option<&'static str> {
+        match self {
+            Self::NoRoom { why: Rejection::TIMERS_FULL, .. } => Some("timers-full"),
+            Self::NoRoom { why: Rejection::EVENTS_FULL, .. } => Some("events-full"),
+            Self::NoRoom { .. } => Some("no-reply-space"),
+            _ => None,
+        }
+    }
+}
+
 /// A finished request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Ended {
@@ -58,13 +73,17 @@ pub(crate) struct Ended {
     pub(crate) reported: ClientResult,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Content {
+    Commands(Commands),
+    Query(Question),
+}
+
 /// A request without an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Waiting {
-    number: u64,
+    content: Content,
     sent_at: Nanos,
-    /// The length of the command, in bytes.
-    length: usize,
     /// The request was first sent by an earlier instance of the client.
     resumed: bool,
     /// It is a copy of the command of a client that may still get the reply itself.
@@ -103,7 +122,7 @@ pub(crate) struct SimClient {
     /// Commands sent by all instances. `asked` counts the queries of a query-only client.
     pub(crate) sent: u64,
     asked: u64,
-    next_at: Nanos,
+    pub(crate) next_at: Nanos,
     pub(crate) wake_at: Nanos,
     /// The client is paused until this time.
     pub(crate) asleep_until: Nanos,
@@ -117,6 +136,8 @@ pub(crate) struct SimClient {
     pub(crate) budget: u64,
     /// The id of the credential with which the client starts. `None`: it is anonymous.
     pub(crate) credential: Option<u64>,
+    /// Whether it sends queries between its commands.
+    pub(crate) queries: bool,
     /// What it sends to a guest.
     pub(crate) requests: Option<Requests>,
     /// What the session checker has yet to see.
@@ -129,6 +150,12 @@ pub(crate) struct SimClient {
     opened: Option<(SessionId, u64)>,
     /// The current instance has sent another command under a used number.
     mismatched: bool,
+    /// The engine has rejected a command, so a session with strict order must be taken over.
+    halted: bool,
+    /// The current instance has resumed a session, which an earlier one may have halted.
+    has_resumed: bool,
+    /// The program has asked to close the session.
+    closes: bool,
     /// Shared by the instances of one program.
     seen: SeenHistory,
     /// The deadline of the commands that are sent in this step.
@@ -160,16 +187,20 @@ impl SimClient {
             wrote: None,
             budget: plan.commands,
             credential: None,
+            queries: plan.guest.is_none(),
             requests: None,
             notes: Vec::new(),
             first_ticket: None,
             name: None,
             opened: None,
             mismatched: false,
+            halted: false,
+            has_resumed: false,
+            closes: false,
             seen: history,
             deadline: None,
         };
-        if plan.has_names() {
+        if plan.uses(Feature::Names) {
             client.lives = 0;
             client.restart(plan);
         }
@@ -179,6 +210,39 @@ impl SimClient {
     /// Whether the client has no unanswered requests.
     pub(crate) fn is_satisfied(&self) -> bool {
         self.waiting.is_empty() && self.again.is_empty()
+    }
+
+    /// The number of requests without an answer.
+    pub(crate) fn unanswered(&self) -> u64 {
+        (self.waiting.len() + self.again.len()) as u64
+    }
+
+    /// When the oldest request without an answer was sent.
+    pub(crate) fn waits_since(&self) -> Option<Nanos> {
+        let again = self.again.iter().map(|(_, waiting)| waiting);
+        self.waiting.values().chain(again).map(|waiting| waiting.sent_at).min()
+    }
+
+    /// The part of the budget that is used.
+    pub(crate) fn used(&self) -> u64 {
+        self.sent.max(self.asked)
+    }
+
+    /// Lets the client send this many commands more, whatever its budget was.
+    pub(crate) fn allow(&mut self, commands: u64) {
+        self.budget = self.used() + commands;
+    }
+
+    /// Closes an open session. The program's next run follows at once.
+    pub(crate) fn close(&mut self, now: Nanos) {
+        if self.opened.is_some() && self.again.is_empty() && !self.must_take_over() {
+            self.closes = true;
+            self.library.close(self.clock.local(now));
+        }
+    }
+
+    const fn must_take_over(&self) -> bool {
+        self.mismatched || self.halted
     }
 
     /// The id of the last command that any instance has sent. Its high half is the client's number.
@@ -199,7 +263,7 @@ impl SimClient {
     /// Replaces the client with a new instance that opens a new session.
     pub(crate) fn restart(&mut self, plan: &Plan) {
         let name = (self.number as u64) << 32 | self.lives;
-        let entry = if plan.has_names() { Entry::Named(name) } else { Entry::Open };
+        let entry = if plan.uses(Feature::Names) { Entry::Named(name) } else { Entry::Open };
         self.claim(plan, Handover { entry, again: VecDeque::new() });
         self.lives += 1;
     }
@@ -221,7 +285,7 @@ impl SimClient {
 
     /// Replaces the client with a new instance that resumes the session and resends unanswered commands.
     pub(crate) fn resume(&mut self, plan: &Plan) {
-        match self.unanswered(false) {
+        match self.to_resend(false) {
             Some(handover) => self.claim(plan, handover),
             None => self.restart(plan),
         }
@@ -230,7 +294,7 @@ impl SimClient {
     /// What another client needs to claim this one's session, if it has any.
     pub(crate) fn hand_over(&self, how: Claim) -> Option<Handover> {
         let entry = match how {
-            Claim::Resend => return self.unanswered(true),
+            Claim::Resend => return self.to_resend(true),
             Claim::TakeOver => {
                 self.name.map(Entry::Named).or(self.first_ticket.map(Entry::TakeOver))?
             }
@@ -240,8 +304,8 @@ impl SimClient {
     }
 
     /// The current ticket, and the commands to resend with it.
-    fn unanswered(&self, copied: bool) -> Option<Handover> {
-        let ticket = self.library.ticket().filter(|_| !self.mismatched)?;
+    fn to_resend(&self, copied: bool) -> Option<Handover> {
+        let ticket = self.library.ticket().filter(|_| !self.mismatched && !self.closes)?;
         let again = (self.waiting.iter().map(|(request, waiting)| (*request, *waiting)))
             .chain(self.again.iter().copied())
             .filter(|(request, _)| matches!(request, Request::Command(_)))
@@ -256,6 +320,9 @@ impl SimClient {
         self.port.borrow_mut().clear();
         self.waiting.clear();
         (self.again, self.opened, self.mismatched) = (again, None, false);
+        self.halted = false;
+        self.has_resumed = matches!(entry, Entry::Resume(_));
+        self.closes = false;
         self.first_ticket = match entry {
             Entry::Open | Entry::Named(_) => None,
             Entry::Resume(ticket) | Entry::TakeOver(ticket) => Some(ticket),
@@ -290,6 +357,9 @@ impl SimClient {
             ClientState::Closed(_) => {
                 if self.library.is_replaced() {
                     self.note(Noted::Replaced);
+                } else if let Some(name) = self.name.filter(|_| self.closes) {
+                    let entry = Entry::Named(name);
+                    return self.claim(plan, Handover { entry, again: VecDeque::new() });
                 }
                 self.restart(plan);
             }
@@ -300,7 +370,7 @@ impl SimClient {
                 self.opened = ticket.map(|ticket| ticket.session()).zip(self.library.id());
                 self.note(Noted::Opened { claimed, takeover: self.library.takeover().cloned() });
             }
-            _ if self.mismatched && self.is_satisfied() => {
+            _ if self.must_take_over() && self.is_satisfied() && !self.closes => {
                 let handover = self.hand_over(Claim::TakeOver).expect("it has resumed");
                 self.claim(plan, handover);
             }
@@ -314,46 +384,26 @@ impl SimClient {
         if let Library::Carried(carried) = &mut self.library {
             self.notes.extend(carried.send_as_earlier());
         }
-        let (waiting, resolved, before) = (&mut self.waiting, &mut self.resolved, ended.len());
-        let (wrote, mismatched, mut answered) = (&mut self.wrote, &mut self.mismatched, Vec::new());
+        let mut answers = Vec::new();
         self.library.poll(local, |answer| {
-            let Some(Waiting { number, sent_at, length, resumed, copied }) =
-                waiting.remove(&answer.request)
-            else {
-                ended.push(Ended { sent_at: now, reported: ClientResult::Wrong(answer.outcome) });
-                return;
-            };
-            let first = waiting.keys().next().copied();
-            let pair = (first, answer.request);
-            if let (Some(Request::Command(first)), Request::Command(this)) = pair
-                && first < this
-            {
-                ended.push(Ended { sent_at, reported: ClientResult::OutOfOrder { number } });
-                return;
-            }
-            let rejected = |why: Rejection| answer.outcome == Outcome::Rejected { code: why.0 };
-            if let (Request::Command(this), None) = (answer.request, &plan.guest) {
-                let hash = command_hash(&command(number, length));
-                let (outcome, sequence) = (answer.outcome, answer.sequence);
-                answered.push(Noted::Answered { number: this.0, hash, outcome, sequence });
-                *mismatched |= rejected(Rejection::COMMAND_MISMATCH);
-            }
-            let is_mismatch =
-                rejected(Rejection::COMMAND_MISMATCH) || rejected(Rejection::AFTER_MISMATCH);
-            let reported = if plan.guest.is_some() || copied || (*mismatched && is_mismatch) {
-                ClientResult::Unknown
-            } else {
-                classify_reply(answer.request, number, answer.outcome, answer.reply)
-            };
-            if let ClientResult::Placed { place, .. } = reported {
-                *wrote = (*wrote).max(Some((answer.sequence, place)));
-            }
-            *resolved += u64::from(resumed && matches!(reported, ClientResult::Placed { .. }));
-            ended.push(Ended { sent_at, reported });
+            answers.push((answer.request, answer.outcome, answer.sequence, answer.reply.to_vec()));
         });
-        self.answered += (ended.len() - before) as u64;
-        for what in answered {
-            self.note(what);
+        self.answered += answers.len() as u64;
+        for (request, outcome, sequence, reply) in &answers {
+            let Some(waiting) = self.waiting.remove(request) else {
+                ended.push(Ended { sent_at: now, reported: ClientResult::Wrong(*outcome) });
+                continue;
+            };
+            let results = match (waiting.content, *request) {
+                (Content::Commands(commands), Request::Command(number)) => {
+                    let answer = (number, *outcome, *sequence);
+                    self.command_results(plan, (waiting, commands), answer, reply)
+                }
+                (Content::Query(question), _) => vec![question.result(*outcome, reply)],
+                (Content::Commands(_), _) => unreachable!("commands wait under their number"),
+            };
+            let sent_at = waiting.sent_at;
+            ended.extend(results.into_iter().map(|reported| Ended { sent_at, reported }));
         }
         if let Some(range) = self.library.take_lost_commands() {
             self.note(Noted::Lost(range));
@@ -363,8 +413,11 @@ impl SimClient {
         self.ask_again();
         if now >= self.next_at {
             let gap = self.random.below(2 * plan.think_ns) + 1;
-            let burst =
-                if plan.bursts() { 1 + self.random.below(plan.in_flight as u64) } else { 1 };
+            let burst = if plan.uses(Feature::Bursts) {
+                1 + self.random.below(plan.in_flight as u64)
+            } else {
+                1
+            };
             self.next_at = now.plus(gap.max((gap * burst / 2).min(BURST_GAP_NS_MAX)));
             for index in 0..burst {
                 self.ask(now, plan);
@@ -382,30 +435,81 @@ impl SimClient {
         self.wake_at = self.clock.world(self.library.deadline()).min(self.next_at);
     }
 
+    fn command_results(
+        &mut self,
+        plan: &Plan,
+        (waiting, commands): (Waiting, Commands),
+        (number, outcome, sequence): (ClientSequence, Outcome, Sequence),
+        reply: &[u8],
+    ) -> Vec<ClientResult> {
+        if matches!(self.waiting.keys().next(), Some(Request::Command(first)) if *first < number) {
+            return vec![ClientResult::OutOfOrder { number: commands.first }];
+        }
+        if plan.guest.is_some() {
+            return vec![ClientResult::Unknown];
+        }
+        self.note(Noted::Answered { number: number.0, hash: commands.hash(), outcome, sequence });
+        let rejected = |why: Rejection| outcome == Outcome::Rejected { code: why.0 };
+        self.mismatched |= rejected(Rejection::COMMAND_MISMATCH);
+        let is_mismatch =
+            rejected(Rejection::COMMAND_MISMATCH) || rejected(Rejection::AFTER_MISMATCH);
+        if self.mismatched && is_mismatch {
+            return vec![ClientResult::Unknown];
+        }
+        if !self.follow_order(plan, outcome) {
+            return vec![ClientResult::Wrong(outcome)];
+        }
+        if waiting.copied {
+            return vec![ClientResult::Unknown];
+        }
+        let results = commands.results(plan, outcome, reply);
+        if let Some(&ClientResult::Placed { place, .. }) = results.last() {
+            self.wrote = self.wrote.max(Some((sequence, place)));
+            self.resolved += u64::from(waiting.resumed);
+        }
+        results
+    }
+
+    /// Returns whether an outcome keeps to strict order: after a rejection by the engine the service
+    /// sees no command, and no other session is halted.
+    fn follow_order(&mut self, plan: &Plan, outcome: Outcome) -> bool {
+        let was_halted = self.halted;
+        let Outcome::Rejected { code } = outcome else {
+            // Between two clients of the session, a third may have let it go on.
+            return outcome != Outcome::Applied || !was_halted || self.has_resumed;
+        };
+        let is_strict = plan.uses(Feature::StrictOrder) || self.name.is_some();
+        let follows_rejection = code == Rejection::AFTER_REJECTION.0;
+        let halts = code >= Rejection::ENGINE && code != Rejection::EXPIRED.0;
+        self.halted |= follows_rejection || (is_strict && halts);
+        !follows_rejection || was_halted || self.has_resumed
+    }
+
     fn flush_unless_gathering(&mut self, local: Nanos) {
         if self.library.gathers_until().is_none_or(|until| until <= local) {
             self.library.flush(local);
         }
     }
 
-    fn send(&mut self, number: u64, length: usize) -> Result<ClientSequence, Refusal> {
+    fn send(&mut self, commands: Commands) -> Result<ClientSequence, Refusal> {
         if let Some(requests) = &mut self.requests {
-            return requests.send(&mut self.library, number as u32 as usize, length);
+            let number = commands.first as u32 as usize;
+            return requests.send(&mut self.library, number, commands.length);
         }
-        let command = command(number, length);
-        let sent = match self.library.send_before(&command, self.deadline) {
-            Err(Refusal::NO_DEADLINES) => self.library.send(&command)?,
+        let sent = match commands.send(&mut self.library, self.deadline) {
+            Err(Refusal::NO_DEADLINES) => commands.send(&mut self.library, None)?,
             sent => sent?,
         };
-        self.note(Noted::Sent { number: sent.0, hash: command_hash(&command) });
+        self.note(Noted::Sent { number: sent.0, hash: commands.hash() });
         Ok(sent)
     }
 
     fn ask_again(&mut self) {
         while let Some(&(request, waiting)) = self.again.front() {
-            let Ok(number) = self.send(waiting.number, waiting.length) else {
-                return;
+            let Content::Commands(commands) = waiting.content else {
+                unreachable!("queries are not resent")
             };
+            let Ok(number) = self.send(commands) else { return };
             // With another client sequence number it would be a different command.
             assert_eq!(Request::Command(number), request, "a resumed client sends it again");
             self.again.pop_front();
@@ -415,44 +519,36 @@ impl SimClient {
 
     fn ask(&mut self, now: Nanos, plan: &Plan) {
         let has_none = self.requests.as_ref().is_some_and(|it| it.all.len() as u64 <= self.sent);
-        if has_none || !self.again.is_empty() || self.mismatched {
+        if has_none || !self.again.is_empty() || self.must_take_over() {
             return;
         }
-        if self.sent >= self.budget || self.waiting.len() >= plan.in_flight {
+        // With small buffers, only the library's refusal stops the client.
+        let is_full = self.waiting.len() >= plan.in_flight && !plan.uses(Feature::SmallBuffers);
+        if self.used() >= self.budget || is_full {
             return;
         }
         let reads = self.number < plan.readers;
-        if reads && self.asked >= self.budget {
-            return;
-        }
-        if (self.random.below(10) == 0 && plan.guest.is_none()) || reads {
-            if let Ok(request) = self.library.query(&[]) {
+        let waiting = |content| Waiting { content, sent_at: now, resumed: false, copied: false };
+        if (self.random.below(10) == 0 && self.queries) || reads {
+            let question = Question::draw(plan, now, 6, &mut self.random);
+            let question = question.sometimes_large(plan, now, &mut self.random);
+            if let Ok(request) = self.library.query(&question.encode()) {
                 self.asked += u64::from(reads);
-                let waiting =
-                    Waiting { number: 0, sent_at: now, length: 0, resumed: false, copied: false };
-                self.waiting.insert(request, waiting);
+                self.waiting.insert(request, waiting(Content::Query(question)));
             }
             return;
         }
-        let number = self.last_command() + 1;
-        let length = 8 + self.random.below(plan.command_bytes_max as u64) as usize;
-        if let Ok(sequence) = self.send(number, length) {
-            self.sent += 1;
-            let waiting = Waiting { number, sent_at: now, length, resumed: false, copied: false };
-            self.waiting.insert(Request::Command(sequence), waiting);
+        let commands = Commands::draw(self.last_command() + 1, plan, &mut self.random);
+        if let Ok(sequence) = self.send(commands) {
+            self.sent += commands.count;
+            self.waiting.insert(Request::Command(sequence), waiting(Content::Commands(commands)));
         }
     }
 }
 
 /// Whether the client with this number gathers commands.
 fn gathers(number: usize, plan: &Plan) -> bool {
-    plan.bursts() && number % 2 == 1
-}
-
-fn command(number: u64, length: usize) -> Vec<u8> {
-    let mut command = vec![number as u8; length];
-    command[..8].copy_from_slice(&number.to_le_bytes());
-    command
+    plan.uses(Feature::Bursts) && number % 2 == 1
 }
 
 fn library(
@@ -476,27 +572,8 @@ fn library(
         network,
         credential.map(|id| prover(plan, number, id)),
         plan.has_gateway(number).then(|| plan.safeguards()),
+        plan.uses(Feature::StrictOrder),
     );
     library.set_gather(gathers(number, plan));
     library
-}
-
-fn classify_reply(request: Request, number: u64, outcome: Outcome, reply: &[u8]) -> ClientResult {
-    let word = reply.first_chunk().map(|bytes| u64::from_le_bytes(*bytes));
-    match (request, outcome, word) {
-        (Request::Command(_), Outcome::Applied, Some(place)) => {
-            ClientResult::Placed { number, place }
-        }
-        (Request::Command(_), Outcome::Rejected { code }, _)
-            if code == REFUSED.0 && Ledger::refuses(number) =>
-        {
-            ClientResult::Refused { number }
-        }
-        (Request::Command(_), Outcome::Rejected { code }, _) if code == Rejection::EXPIRED.0 => {
-            ClientResult::Expired { number }
-        }
-        (Request::Query(_), Outcome::Applied, Some(count)) => ClientResult::Counted { count },
-        (_, Outcome::Forgotten | Outcome::Unknown, _) => ClientResult::Unknown,
-        (_, outcome, _) => ClientResult::Wrong(outcome),
-    }
 }

@@ -9,6 +9,8 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use crate::campaigns::skipping::Poison;
+use crate::features::Feature;
+use crate::workload::requests::Question;
 use crate::world::plan::Plan;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::output::{IdentityName, StreamName};
@@ -44,6 +46,8 @@ pub(crate) struct Ledger {
     effects: bool,
     /// Whether it publishes each command on [`Ledger::ALL`] and on a private stream.
     publishes: bool,
+    /// See [`Ledger::padding`].
+    padding_bytes: usize,
     /// Mixed into the state hash. A nonzero value simulates divergence.
     twist: Arc<AtomicU64>,
     /// The newest version that this build runs, and the one in force. Version 2 hashes commands
@@ -63,8 +67,9 @@ impl Ledger {
 
     /// An empty ledger, whose state hash diverges once `twist` is nonzero.
     pub(crate) fn of(plan: &Plan, twist: Arc<AtomicU64>, build: u32) -> Self {
-        let (effects, publishes) = (plan.effects(), plan.publishes());
-        Self { effects, publishes, twist, build, in_force: build, ..Self::default() }
+        let (effects, publishes) = (plan.uses(Feature::Effects), plan.uses(Feature::Publishing));
+        let padding_bytes = plan.load.padding_bytes;
+        Self { effects, publishes, padding_bytes, twist, build, in_force: build, ..Self::default() }
     }
 
     /// The same ledger in a build that has a defect.
@@ -107,6 +112,16 @@ impl Ledger {
     /// The number of fired timers.
     pub(crate) fn fired(&self) -> u64 {
         self.fired
+    }
+
+    pub(crate) fn pending_timers(&self) -> u64 {
+        self.pending.len() as u64
+    }
+
+    /// The bytes that follow the place in the reply to a command: fewer than `bound`, and often none.
+    pub(crate) fn padding(number: u64, bound: usize) -> usize {
+        let hash = Fingerprint::new(number).finish() as usize;
+        if hash.is_multiple_of(4) { 0 } else { (hash >> 8) % bound.max(1) }
     }
 
     /// The number of results of calls.
@@ -191,7 +206,6 @@ impl Service for Ledger {
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
         let number = Self::number(command).ok_or(REFUSED)?;
-        crate::faults::slow_commands::spend(number);
         // The result of a call has no session, and is the number of its event.
         if self.effects && context.session.0 == 0 {
             if !self.results.insert(number) {
@@ -200,10 +214,12 @@ impl Service for Ledger {
             self.hash = Fingerprint::new(self.hash).word(number).finish();
             return Ok(());
         }
+        crate::faults::slow_commands::spend(number);
         if self.poison.is(self.entries.len(), number) {
             self.met_poison = current_entry::get();
         }
         reply.write(&(self.entries.len() as u64).to_le_bytes())?;
+        reply.write(&vec![number as u8; Self::padding(number, self.padding_bytes)])?;
         if self.publishes {
             let message = Self::message(self.entries.len(), number);
             context.publish(Self::ALL, &message)?;
@@ -228,8 +244,9 @@ impl Service for Ledger {
         self.hash = Fingerprint::new(self.hash).word(id).word(context.time.0).finish();
         Ok(())
     }
-    fn query(&self, _request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
+    fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
         reply.write(&(self.entries.len() as u64).to_le_bytes())?;
+        reply.write(&vec![self.entries.len() as u8; Question::decode(request).padding])?;
         reply.write(&self.entries.last().copied().unwrap_or(0).to_le_bytes())
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {

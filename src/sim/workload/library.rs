@@ -2,10 +2,11 @@
 
 use super::ledger::REFUSED;
 use crate::check::{Note, Noted, command_hash};
+use crate::features::Feature;
 use crate::world::plan::Plan;
 use crate::world::wire::SimNetwork;
+use quorate_base::frame::Kind;
 use quorate_base::mutants::Mutant;
-use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Generation, Nanos, Timestamp};
 use quorate_client::{
     Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, CommandRange, Gateway,
@@ -15,45 +16,16 @@ use quorate_client::{
 use quorate_stream::auth::proof::Prover;
 
 impl Plan {
-    /// Whether clients queue several commands at once, which makes runs. Scenarios have seed 1.
-    pub(crate) fn bursts(&self) -> bool {
-        use Mutant::{
-            HashAfterRun, MarkWholeRun, RepeatRunPrefix, RollBackRunOutput, SkipWholeRun,
-        };
-        self.seed > 1
-            && (matches!(self.mutant, Some(MarkWholeRun | RollBackRunOutput))
-                || Prng::new(self.seed ^ 0x5255_4E53).below(2) == 0)
-            && self.allows(&[
-                HashAfterRun,
-                MarkWholeRun,
-                RepeatRunPrefix,
-                RollBackRunOutput,
-                SkipWholeRun,
-            ])
-    }
-
-    /// Whether this client's session goes through a gateway, which needs feature level 4.
+    /// Whether this client's session goes through a gateway.
     pub(crate) fn has_gateway(&self, client: usize) -> bool {
-        self.seed > 1
-            && client + 1 == self.clients
-            && !self.upgrade
-            && self.guest.is_none()
-            && (matches!(
-                self.mutant,
-                Some(Mutant::OverlookMixedRuns | Mutant::ShareGatewaySession)
-            ) || Prng::new(self.seed ^ 0x4741_5445).below(4) == 0)
-            && self.allows(&[
-                Mutant::ForgetCarriedCommands,
-                Mutant::OverlookMixedRuns,
-                Mutant::ShareGatewaySession,
-            ])
+        self.uses(Feature::Gateway) && client + 1 == self.clients
     }
 
     /// Each of a gateway's safeguards must be enough alone. Envelopes without an owner stand for a
     /// leader of release 0.1.3, which ignores the owner.
     pub(crate) fn safeguards(&self) -> Safeguards {
         let is_planted = self.mutant == Some(Mutant::ShareGatewaySession);
-        let draw = Prng::new(self.seed ^ 0x5341_4645).below(3);
+        let draw = self.below("gateway-safeguards", 3);
         Safeguards { names_owner: !is_planted && draw != 0, holds_back: !is_planted && draw != 1 }
     }
 }
@@ -119,7 +91,11 @@ impl Carried {
         let key = self.earlier?;
         let (session, client) = (self.gateway.session(key)?, self.gateway.id(key)?);
         let number = self.gateway.send(key, &[]).ok()?.0;
-        Some(Note { session, client, what: Noted::Sent { number, hash: command_hash(&[]) } })
+        Some(Note {
+            session,
+            client,
+            what: Noted::Sent { number, hash: command_hash(Kind::Command, &[]) },
+        })
     }
 
     fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Answer<'_>)) {
@@ -154,9 +130,11 @@ impl Library {
         network: SimNetwork,
         prover: Option<Prover>,
         carried: Option<Safeguards>,
+        is_strict: bool,
     ) -> Self {
         let mut options = SessionOptions::default();
         options.timeout_ns = settings.session_timeout_ns;
+        options.strict_order = is_strict;
         let mut client = match entry {
             Entry::Open => Client::new(settings, network),
             Entry::Resume(ticket) => {
@@ -186,6 +164,9 @@ impl Library {
         }
         if let Some(prover) = prover {
             client.set_prover(prover);
+        }
+        if is_strict {
+            client.require_strict_order();
         }
         Self::Direct(Box::new(client))
     }
@@ -225,10 +206,14 @@ impl Library {
         }
     }
 
-    pub(crate) fn send_batch(&mut self, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
+    pub(crate) fn send_batch(
+        &mut self,
+        commands: &[&[u8]],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
         match self {
-            Self::Direct(client) => client.send_batch(commands),
-            Self::Carried(it) => it.gateway.send_batch(it.own, commands),
+            Self::Direct(client) => client.send_batch_before(commands, deadline),
+            Self::Carried(it) => it.gateway.send_batch_before(it.own, commands, deadline),
         }
     }
 
@@ -264,6 +249,13 @@ impl Library {
         match self {
             Self::Direct(client) => client.close(now),
             Self::Carried(it) => it.gateway.close(it.own),
+        }
+    }
+
+    /// Stops waiting, and leaves the session open. A gateway abandons a session when it is replaced.
+    pub(crate) fn give_up(&mut self) {
+        if let Self::Direct(client) = self {
+            client.give_up(|answer| assert_eq!(answer.outcome, Outcome::Unknown));
         }
     }
 

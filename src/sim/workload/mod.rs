@@ -5,5 +5,7 @@ mod deadlines;
 pub mod guest;
 pub(super) mod ledger;
 pub(super) mod library;
+pub(super) mod load;
 pub(super) mod reader;
+pub(super) mod requests;
 pub(super) mod service;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use crate::host::clock::Clock;
 use crate::host::machine::GROUP;
+use crate::workload::requests::Question;
 use crate::world::keyed::guard;
 use crate::world::plan::Plan;
 use crate::world::wire::{Endpoint, SharedPort, SimNetwork};
@@ -28,6 +29,7 @@ pub(crate) struct Asked {
     /// The node's process instance when the read was sent.
     pub(crate) life: u64,
     pub(crate) sent_at: Nanos,
+    pub(crate) question: Question,
     pub(crate) demand: ReadConsistency,
     /// The command that the answer must include.
     pub(crate) wrote: Option<Wrote>,
@@ -89,9 +91,7 @@ impl SimReader {
         let (waiting, seen, mut ended) = (&mut self.waiting, &mut self.seen, Vec::new());
         self.library.poll(local, |reading| {
             let asked = waiting.remove(&reading.number).expect("each question ends once");
-            let reported = reading.reply.first_chunk().zip(reading.reply.last_chunk());
-            let reported = reported
-                .map(|(count, last)| (u64::from_le_bytes(*count), u64::from_le_bytes(*last)));
+            let reported = asked.question.parse_answer(reading.reply);
             let read = Read { asked, outcome: reading.outcome, lag: reading.lag, reported };
             if let (Some(lag), Some((count, _))) = (read.lag, reported)
                 && asked.life == lives[asked.node]
@@ -126,8 +126,9 @@ impl SimReader {
         let before = if before.0 == life { before.1 } else { (Sequence(0), 0) };
         let address = Endpoint::Node(node).address();
         let local = self.clock.local(now);
-        if let Ok(number) = self.library.ask(local, address, b"", demand) {
-            let asked = Asked { node, life, sent_at: now, demand, wrote, before };
+        let question = Question::draw(plan, now, 60, &mut self.random);
+        if let Ok(number) = self.library.ask(local, address, &question.encode(), demand) {
+            let asked = Asked { node, life, sent_at: now, question, demand, wrote, before };
             self.waiting.insert(number, asked);
         }
     }
@@ -172,13 +173,14 @@ impl crate::world::World {
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
 mod tests {
-    use crate::{Outcome, Plan, run};
+    use crate::features::{Feature, Overrides};
+    use crate::{Outcome, run};
     use quorate_base::mutants::Mutant;
     use quorate_base::types::Nanos;
 
     /// Runs a seed with two local readers and `mutant` planted.
     fn world(seed: u64, nodes: usize, mutant: Option<Mutant>) -> Outcome {
-        let mut plan = Plan::draw(seed, Some(nodes));
+        let mut plan = Overrides::only(&[Feature::LocalReads]).nodes(nodes).plan(seed);
         plan.askers = 2;
         plan.think_ns = plan.think_ns.min(3 * Nanos::MILLISECOND);
         plan.mutant = mutant;

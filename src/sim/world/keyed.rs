@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use zerocopy::FromBytes;
 
 use super::plan::Plan;
+use crate::features::Feature;
 use crate::host::machine::GROUP;
 use quorate_stream::auth::authenticator::{Authenticator, ControlMac};
 use quorate_stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
@@ -41,7 +42,7 @@ fn keys() -> Keyring {
 
 /// The authenticator for a socket of process instance `life`.
 pub(crate) fn guard(plan: &Plan, life: u64) -> Authenticator {
-    let keys = plan.is_keyed().then(keys);
+    let keys = plan.uses(Feature::Keys).then(keys);
     Authenticator::new(GROUP, keys, life << INSTANCE_DATAGRAMS_LOG2, None).plant(plan.mutants())
 }
 
@@ -102,13 +103,13 @@ impl Witness {
 
 #[cfg(test)]
 mod tests {
-    use crate::world::plan::KEYED_EVERY;
+    use crate::features::{Feature, Overrides};
     use crate::{Plan, run};
     use quorate_base::mutants::Mutant;
 
     /// A plan with frequent corruption and duplication.
     fn rough(seed: u64, mutant: Option<Mutant>) -> Plan {
-        let mut plan = Plan::draw(KEYED_EVERY * seed, Some(3));
+        let mut plan = Overrides::only(&[Feature::Keys]).nodes(3).plan(seed);
         (plan.corrupt, plan.duplicate) = (5_000, 10_000);
         (plan.chaos_ns, plan.mutant) = (2_000_000_000, mutant);
         plan
@@ -116,9 +117,7 @@ mod tests {
 
     #[test]
     fn corrupted_authenticated_datagrams_cause_no_violation() {
-        // A run with a story may end before any datagram is corrupted.
-        let worlds = (0..).map(|seed| rough(seed, None)).filter(|plan| plan.stories.is_empty());
-        for plan in worlds.take(6) {
+        for plan in (0..6).map(|seed| rough(seed, None)) {
             let outcome = run(&plan, false);
             assert!(outcome.violation.is_none(), "{}: {:?}", plan.seed, outcome.violation);
             assert!(outcome.coverage.of("corrupted") > 0, "{}", plan.seed);

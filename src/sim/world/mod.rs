@@ -22,12 +22,14 @@ use self::plan::Plan;
 use self::trace::Trace;
 use self::wire::{Endpoint, Sent};
 use crate::campaigns::closing::GroupEnd;
+use crate::campaigns::contention::Contention;
 use crate::campaigns::limits::RisingLimits;
 use crate::campaigns::skipping::Skipping;
 use crate::campaigns::survivors::Lost;
 use crate::check::{Checks, Subscribers, Violation};
 use crate::faults::nemesis::{Nemesis, Phase};
 use crate::faults::{Faults, Strike};
+use crate::features::Feature;
 use crate::host::catch_up::CatchUpMessage;
 use crate::host::clock::Clock;
 use crate::host::machine::{GROUP, Machine, Part};
@@ -99,6 +101,8 @@ pub(crate) enum Event {
     PauseClient(Strike),
     /// A client claims the session of this client, or else of a random one.
     Takeover(Option<usize>),
+    /// This client closes its session, or else a random one leaves.
+    Departure(Option<usize>),
     /// Corrupts a file of a running node and schedules the next corruption.
     Rot,
     /// A node receives a hint that the process of another node is gone.
@@ -152,6 +156,8 @@ pub(crate) struct World {
     pub(crate) lost: Option<Lost>,
     /// The discards that nodes have made by themselves, if the campaign judges them.
     pub(crate) overwritten: Option<Vec<crate::campaigns::forced::Overwritten>>,
+    /// The state of the contention phase, once it has begun.
+    pub(crate) contention: Option<Contention>,
     /// The state of the group stop phase, once it has begun.
     pub(crate) group_end: Option<GroupEnd>,
     /// The state of the skip phase, once it has begun.
@@ -163,8 +169,10 @@ pub(crate) struct World {
 /// Runs a plan to its end or to the first violation. With `text`, records a readable trace.
 #[must_use]
 pub fn run(plan: &Plan, text: bool) -> Outcome {
+    if plan.uses(Feature::Histories) {
+        return crate::run_histories(plan, text);
+    }
     let mut world = World::new(plan, text);
-    world.faults.slow_commands = crate::faults::slow_commands::SlowCommands::of(plan);
     world.begin();
     if plan.streams { crate::campaigns::streams::play(world) } else { play_out(world) }
 }
@@ -249,6 +257,7 @@ impl World {
             founders: 0,
             lost: None,
             overwritten: None,
+            contention: None,
             group_end: None,
             skipping: None,
             agenda: Agenda::new(plan.nodes, plan.clients, plan.askers),
@@ -321,6 +330,7 @@ impl World {
             }
             Event::Strike(strike) => self.strike(&strike),
             Event::Takeover(owner) => self.claim_session(owner),
+            Event::Departure(closer) => self.depart(closer),
             Event::Rot => {
                 self.draw_rot();
                 self.rot_running();
@@ -417,7 +427,7 @@ impl World {
     /// Flips one bit, anywhere if datagrams have MACs. Without MACs it flips only log bytes, which
     /// the checksum chain protects: on a real network, the UDP checksum covers the rest.
     fn corrupted(&mut self, bytes: &Rc<[u8]>) -> Rc<[u8]> {
-        if self.plan.is_keyed() {
+        if self.plan.uses(Feature::Keys) {
             return self.changed(bytes, 0);
         }
         let is_log = parse(bytes, GROUP).is_ok_and(|(header, kind, body)| {
@@ -446,7 +456,7 @@ impl World {
                 if let Endpoint::Node(from) = from {
                     self.faults.captured[node].data(from, &bytes);
                 }
-                self.machines[node].port.borrow_mut().arrive(from, Rc::clone(&bytes));
+                self.machines[node].port.borrow_mut().arrive(from, Rc::clone(&bytes), &self.plan);
                 if let (Endpoint::Node(from), Some(stamp)) = (from, echo(&bytes))
                     && is_whole(&bytes)
                 {
@@ -457,7 +467,7 @@ impl World {
                 self.wake(node, Part::Core, at);
             }
             Endpoint::Client(client) if client < self.clients.len() => {
-                self.clients[client].port.borrow_mut().arrive(from, bytes);
+                self.clients[client].port.borrow_mut().arrive(from, bytes, &self.plan);
                 let at = self.now.plus(self.random.below(20_000));
                 if at < self.clients[client].wake_at {
                     self.wake_client(client, at);
@@ -465,7 +475,7 @@ impl World {
             }
             Endpoint::Client(end) => {
                 let reader = end - self.clients.len();
-                self.readers[reader].port.borrow_mut().arrive(from, bytes);
+                self.readers[reader].port.borrow_mut().arrive(from, bytes, &self.plan);
                 let at = self.now.plus(self.random.below(20_000));
                 if at < self.readers[reader].wake_at {
                     self.wake_reader(reader, at);

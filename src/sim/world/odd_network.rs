@@ -1,11 +1,11 @@
 //! Networks in which some members get no multicast, and some paths drop large datagrams.
 //!
 //! These are properties of the network, not faults: they last to the end of the run, when the
-//! cluster must still serve. They are drawn with a separate random generator.
+//! cluster must still serve.
 
 use super::plan::Plan;
 use super::wire::Endpoint;
-use quorate_base::prng::Prng;
+use crate::features::Feature;
 use quorate_base::types::Nanos;
 use quorate_stream::transport::datagram::{DatagramHeader, FLAG_LANE, FLAG_MULTICAST};
 use zerocopy::FromBytes;
@@ -32,8 +32,12 @@ pub struct OddNetwork {
 impl Plan {
     /// The same plan with `transport.kind = auto`, on a network that is drawn from the seed.
     #[must_use]
-    pub fn on_odd_network(mut self) -> Self {
-        let mut random = Prng::new(self.seed ^ 0x004F_4444);
+    pub fn on_odd_network(self) -> Self {
+        self.and(Feature::OddNetwork)
+    }
+
+    pub(crate) fn set_up_odd_network(&mut self) {
+        let mut random = self.random("odd-links");
         let mut pick = || random.below(3) as usize;
         let kinds = [Multicast::Always, Multicast::Never, Multicast::Intermittent];
         let multicast = (0..self.nodes).map(|_| kinds[pick()]).collect();
@@ -41,10 +45,9 @@ impl Plan {
         let smallest = if self.askers > 0 { 1_250 } else { 600 };
         let mtu = (0..self.nodes).map(|_| [usize::MAX, 1_372, smallest][pick()]).collect();
         (self.multicast, self.odd_network) = (false, Some(OddNetwork { multicast, mtu }));
-        if self.command_bytes_max < 2_000 && self.seed.is_multiple_of(2) {
+        if self.command_bytes_max < 2_000 && self.chance("fragmented-commands", 50) {
             (self.command_bytes_max, self.commands) = (2_000, self.commands.div_ceil(4));
         }
-        self
     }
 }
 

@@ -1,19 +1,22 @@
 //! The parameters that a seed selects: the cluster, its clients, the network and the faults. A run is
 //! a function of its plan.
 //!
-//! Several options use a separate random generator, or are computed from the seed directly. They do
-//! not consume numbers from the main generator, so they leave a seed's other parameters unchanged.
+//! Each parameter is drawn from a hash of the seed and its name, so a new one leaves the others
+//! unchanged. The features in `crate::features` then adapt the plan.
 
 use super::odd_network::OddNetwork;
 use crate::faults::Fault;
 use crate::faults::stories::Story;
+use crate::features::{Feature, Features, Overrides};
 use crate::workload::guest::Guest;
+use crate::workload::load::Load;
 use quorate_base::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
 use quorate_base::link::{Durability, DurabilityLevel};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::prng::Prng;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Nanos, NodeId};
 use quorate_client::SESSION_TIMEOUT_NS_DEFAULT;
+use quorate_machine::service::hash::Fingerprint;
 
 /// The parameters of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,6 +24,7 @@ use quorate_client::SESSION_TIMEOUT_NS_DEFAULT;
 pub struct Plan {
     /// Seeds every random generator of the run.
     pub seed: u64,
+    pub(crate) features: Features,
     /// A user's service that replaces the ledger. No seed sets it.
     pub guest: Option<Guest>,
     /// The number of nodes.
@@ -39,6 +43,7 @@ pub struct Plan {
     pub in_flight: usize,
     /// Longest command, in bytes.
     pub command_bytes_max: usize,
+    pub(crate) load: Load,
     /// The initial durability policy.
     pub durability: Durability,
     /// Priority of each node.
@@ -102,25 +107,29 @@ pub struct Plan {
     pub retention_bytes: u64,
     /// Whether members are added, removed, promoted and demoted.
     pub members_change: bool,
-    /// See [`Plan::with_sites`]. No seed sets it.
+    /// See [`Plan::with_sites`].
     pub sites: bool,
-    /// Whether there is a designated primary: in two thirds of the two-node clusters.
+    /// The time between two site switches in a full-length run, ns.
+    pub(crate) site_period_ns: u64,
+    /// Whether there is a designated primary.
     pub solo: bool,
-    /// Whether the run ends with a group stop and a restart: in a third of the seeds.
+    /// Which of the two nodes that is.
+    pub(crate) designated_primary: NodeId,
+    /// Whether the run ends with a group stop and a restart.
     pub stops: bool,
-    /// Whether the run ends with a permanent quorum loss and a forced recovery. No seed sets it.
+    /// Whether the run ends with a permanent quorum loss and a forced recovery.
     pub loses_quorum: bool,
-    /// See [`Plan::on_odd_network`]. No seed sets it.
+    /// See [`Plan::on_odd_network`].
     pub odd_network: Option<OddNetwork>,
-    /// Whether segment files are lost or damaged, and a wall clock steps by a year. No seed sets it.
+    /// Whether segment files are lost or damaged, and a wall clock steps by a year.
     pub host_faults: bool,
-    /// Voters get true and false crash hints: in two thirds of the seeds.
+    /// Whether voters get true and false crash hints.
     pub crash_hints: bool,
-    /// See [`Plan::with_upgrade`]. No seed sets it.
+    /// See [`Plan::with_upgrade`].
     pub upgrade: bool,
-    /// See [`Plan::for_streams`]. No seed sets it.
+    /// See [`Plan::for_streams`].
     pub streams: bool,
-    /// See [`Plan::with_rising_limits`]. No seed sets it.
+    /// See [`Plan::with_rising_limits`].
     pub raises_limits: bool,
     /// A slow bank takes the calls, and the operator restores backups. Some history runs set it.
     pub(crate) pays: bool,
@@ -134,178 +143,222 @@ pub(crate) const MILLION: u64 = 1_000_000;
 /// than three uncommitted ones, and with so low a limit it could never rejoin.
 const TERM_STARTS_FEW: usize = 8;
 
-/// Seeds with this remainder modulo 4 use timers and service events.
-const EFFECTS_OF_FOUR: u64 = 2;
-/// One seed in this many has local readers.
-const ASKERS_EVERY: u64 = 5;
-
-/// One seed in this many ends with a group stop.
-const STOPS_EVERY: u64 = 3;
-
-/// One seed in this many authenticates datagrams with MACs.
-pub(crate) const KEYED_EVERY: u64 = 3;
-
-/// The number of local readers for a seed.
-fn askers(seed: u64) -> usize {
-    let some = seed.is_multiple_of(ASKERS_EVERY);
-    if some { 1 + (seed / ASKERS_EVERY % 2) as usize } else { 0 }
-}
+const MICROSECOND: u64 = 1_000;
+/// The [`Plan::pace`] of short runs.
+const SHORT_PACE: u64 = 3;
 
 impl Plan {
-    /// Whether datagrams have MACs. They do not when an unrelated bug is planted, because many such
-    /// bugs show only with replayed datagrams, which authentication rejects.
-    pub(crate) fn is_keyed(&self) -> bool {
-        let of_keys = |mutant| matches!(mutant, Mutant::AnyTag | Mutant::TakeReplays);
-        self.seed.is_multiple_of(KEYED_EVERY) && self.mutant.is_none_or(of_keys)
-    }
-
-    /// Whether a feature may be part of the run. It is left out when an unrelated bug is planted,
-    /// which keeps the search for that bug short.
-    pub(crate) fn allows(&self, related: &[Mutant]) -> bool {
-        self.mutant.is_none_or(|mutant| related.contains(&mutant))
-    }
-
-    /// Whether the members are fixed and near, and no flag has changed the run.
-    pub(crate) fn is_plain(&self) -> bool {
-        let flags =
-            self.loses_quorum || self.host_faults || self.upgrade || self.odd_network.is_some();
-        !flags && self.guest.is_none() && !self.members_change && !self.solo && self.far.0 == 0
-    }
-
-    /// Whether the service uses timers and events.
-    pub(crate) fn effects(&self) -> bool {
-        self.seed % 4 == EFFECTS_OF_FOUR || self.pays || self.guest.is_some()
-    }
-
     /// Draws the plan of a seed. `nodes` fixes the cluster size.
     #[must_use]
     pub fn draw(seed: u64, nodes: Option<usize>) -> Self {
-        let (mut random, given) = (Prng::new(seed), nodes);
-        let nodes =
-            nodes.unwrap_or_else(|| [1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7][index(&mut random, 11)]);
-        let level = |memory| if memory { DurabilityLevel::Memory } else { DurabilityLevel::Disk };
-        let durability = Durability {
-            leader: level(random.below(3) == 0),
-            follower: level(random.below(3) > 0),
-        };
-        let rough = random.below(3) > 0;
-        let clients = 1 + index(&mut random, 4);
-        let mut plan = Self {
-            seed,
-            guest: None,
-            nodes,
-            clients,
-            segment_bytes: 256 * 1024,
-            window_bytes: 256 * 1024,
-            commands: 1200 / clients as u64,
-            think_ns: [1, 3, 10, 30][index(&mut random, 4)] * Nanos::MILLISECOND,
-            in_flight: [1, 4, 16][index(&mut random, 3)],
-            command_bytes_max: [16, 64, 200][index(&mut random, 3)],
-            durability,
-            priorities: vec![1; nodes],
-            observers: vec![false; nodes],
-            far: (0, 0),
-            multicast: random.below(2) == 0,
-            heartbeat_ns: 10 * Nanos::MILLISECOND,
-            leader_timeout_ns: 150 * Nanos::MILLISECOND,
-            loss: if rough { [0, 1_000, 20_000, 100_000][index(&mut random, 4)] } else { 0 },
-            duplicate: if rough { [0, 5_000, 50_000][index(&mut random, 3)] } else { 0 },
-            corrupt: if rough { [0, 0, 2_000][index(&mut random, 3)] } else { 0 },
-            delay_ns: (
-                [5, 20, 200][index(&mut random, 3)] * MICROSECOND,
-                [5, 50, 1_000][index(&mut random, 3)] * MICROSECOND,
-            ),
-            detour: if rough {
-                (10_000, [1, 20, 300][index(&mut random, 3)] * Nanos::MILLISECOND)
-            } else {
-                (0, 1)
-            },
-            sync_ns: [100, 1_000, 10_000][index(&mut random, 3)] * MICROSECOND,
-            slow_state_ns: 0,
-            drift_ppm: random.below(200),
-            session_timeout_ns: SESSION_TIMEOUT_NS_DEFAULT,
-            chaos_ns: (2 + random.below(8)) * Nanos::SECOND,
-            pace: 1,
-            fault_gap_ns: [100, 400, 1_500][index(&mut random, 3)] * Nanos::MILLISECOND,
-            hand_over_gap_ns: Nanos::SECOND,
-            mutant: None,
-            faults: u32::MAX,
-            look_ns: 0,
-            terms_max: TERM_STARTS_MAX,
-            start_wait_ns: Nanos::SECOND,
-            forward: true,
-            readers: 0,
-            askers: askers(seed),
-            stories: Vec::new(),
-            retention_bytes: 0,
-            members_change: false,
-            sites: false,
-            solo: nodes == 2 && !seed.is_multiple_of(3),
-            stops: seed % STOPS_EVERY == 1,
-            loses_quorum: false,
-            odd_network: None,
-            host_faults: false,
-            crash_hints: Prng::new(seed ^ 0x4849_4E53).below(3) > 0,
-            upgrade: false,
-            streams: false,
-            raises_limits: false,
-            pays: false,
-        };
-        plan.calm_down(&mut random);
-        plan.draw_priorities(&mut random);
-        // Half of the runs enable only a few kinds of fault, because some faults mask the effects of others.
-        if random.below(2) == 0 {
-            plan.faults = random.next_u64() as u32 & random.next_u64() as u32;
-        }
-        plan.look_ns = [0, 0, 20 * MICROSECOND, 10 * Nanos::MILLISECOND][index(&mut random, 4)];
-        plan.draw_hand_overs();
-        if random.below(2) == 0 {
-            plan.select_stories(&mut random, given.is_none());
-        } else {
-            plan.draw_observers();
-            plan.shrink_memory();
-            plan.draw_member_changes();
-        }
-        plan
-    }
-
-    /// Makes a quarter of the runs long and quiet, to cover more simulated time.
-    fn calm_down(&mut self, random: &mut Prng) {
-        if random.below(4) == 0 {
-            self.think_ns *= 50;
-            self.chaos_ns *= 20;
-            self.fault_gap_ns *= 10;
-        }
+        Overrides { nodes, ..Overrides::default() }.plan(seed)
     }
 
     /// Draws a run of about a second with a shorter leader timeout, so that elections are frequent.
     /// It omits what needs more time: long logs, remote observers and client pauses.
     #[must_use]
     pub fn draw_short(seed: u64, nodes: Option<usize>) -> Self {
-        let whole = Self::draw(seed, nodes);
-        let mut random = Prng::new(seed ^ 0x5348_4F52);
+        Overrides { nodes, ..Overrides::with(&[Feature::Short]) }.plan(seed)
+    }
+
+    /// Draws the plan of a seed with only this story, at the cluster size that the story needs.
+    #[must_use]
+    pub fn telling(seed: u64, story: Story) -> Self {
+        Overrides { story: Some(story), ..Overrides::default() }.plan(seed)
+    }
+
+    /// A plan in which nothing is drawn: a good network, three steady clients, and no random faults.
+    pub(crate) fn fixed(seed: u64, nodes: usize) -> Self {
         Self {
-            pace: SHORT_PACE,
-            chaos_ns: (300 + random.below(900)) * Nanos::MILLISECOND,
-            fault_gap_ns: [20, 50, 150][index(&mut random, 3)] * Nanos::MILLISECOND,
-            hand_over_gap_ns: whole.hand_over_gap_ns.min(100 * Nanos::MILLISECOND),
-            heartbeat_ns: 15 * Nanos::MILLISECOND,
-            leader_timeout_ns: whole.leader_timeout_ns / SHORT_PACE,
-            start_wait_ns: [10, 100][index(&mut random, 2)] * Nanos::MILLISECOND,
-            clients: whole.clients.min(2),
-            think_ns: [5, 20][index(&mut random, 2)] * Nanos::MILLISECOND,
-            command_bytes_max: whole.command_bytes_max.min(200),
-            segment_bytes: SEGMENT_BYTES_MIN,
-            window_bytes: SEGMENT_BYTES_MIN / 2,
-            retention_bytes: 0,
-            sync_ns: whole.sync_ns / 10,
-            detour: (whole.detour.0, whole.detour.1.min(30 * Nanos::MILLISECOND)),
-            look_ns: whole.look_ns.min(2 * Nanos::MILLISECOND),
+            seed,
+            features: Features::default(),
+            guest: None,
+            nodes,
+            clients: 3,
+            segment_bytes: 256 * 1024,
+            window_bytes: 256 * 1024,
+            commands: 400,
+            think_ns: 10 * Nanos::MILLISECOND,
+            in_flight: 4,
+            command_bytes_max: 64,
+            load: Load::default(),
+            durability: Durability {
+                leader: DurabilityLevel::Disk,
+                follower: DurabilityLevel::Memory,
+            },
+            priorities: vec![1; nodes],
+            observers: vec![false; nodes],
             far: (0, 0),
+            multicast: true,
+            heartbeat_ns: 10 * Nanos::MILLISECOND,
+            leader_timeout_ns: 150 * Nanos::MILLISECOND,
+            loss: 0,
+            duplicate: 0,
+            corrupt: 0,
+            delay_ns: (20 * MICROSECOND, 50 * MICROSECOND),
+            detour: (0, 1),
+            sync_ns: Nanos::MILLISECOND,
+            slow_state_ns: 0,
+            drift_ppm: 178,
             session_timeout_ns: SESSION_TIMEOUT_NS_DEFAULT,
-            faults: whole.faults & !Fault::Nap.bit(),
-            ..whole
+            chaos_ns: 4 * Nanos::SECOND,
+            pace: 1,
+            fault_gap_ns: u64::MAX / 4,
+            hand_over_gap_ns: Nanos::SECOND,
+            mutant: None,
+            faults: 0,
+            look_ns: 0,
+            terms_max: TERM_STARTS_MAX,
+            start_wait_ns: Nanos::SECOND,
+            forward: true,
+            readers: 0,
+            askers: 0,
+            stories: Vec::new(),
+            retention_bytes: 0,
+            members_change: false,
+            sites: false,
+            site_period_ns: Nanos::SECOND,
+            solo: false,
+            designated_primary: NodeId(0),
+            stops: false,
+            loses_quorum: false,
+            odd_network: None,
+            host_faults: false,
+            crash_hints: false,
+            upgrade: false,
+            streams: false,
+            raises_limits: false,
+            pays: false,
         }
+    }
+
+    /// Draws the parameters that every run has.
+    pub(crate) fn without_features(seed: u64) -> Self {
+        use DurabilityLevel::{Disk, Memory};
+        let mut plan = Self::fixed(seed, 1);
+        plan.clients = plan.pick("clients", &[1, 2, 3, 4]);
+        plan.commands = 1200 / plan.clients as u64;
+        plan.think_ns = plan.pick("think", &[1, 3, 10, 30]) * Nanos::MILLISECOND;
+        plan.in_flight = plan.pick("in-flight", &[1, 4, 16]);
+        plan.command_bytes_max = plan.pick("command-bytes", &[16, 64, 200]);
+        plan.durability.leader = plan.pick("leader-durability", &[Memory, Disk, Disk]);
+        plan.durability.follower = plan.pick("follower-durability", &[Memory, Memory, Disk]);
+        plan.multicast = plan.chance("multicast", 50);
+        plan.delay_ns.0 = plan.pick("delay", &[5, 20, 200]) * MICROSECOND;
+        plan.delay_ns.1 = plan.pick("jitter", &[5, 50, 1_000]) * MICROSECOND;
+        if plan.chance("rough-network", 67) {
+            plan.loss = plan.pick("loss", &[0, 1_000, 20_000, 100_000]);
+            plan.duplicate = plan.pick("duplicate", &[0, 5_000, 50_000]);
+            plan.corrupt = plan.pick("corrupt", &[0, 0, 2_000]);
+            plan.detour = (10_000, plan.pick("detour", &[1, 20, 300]) * Nanos::MILLISECOND);
+        }
+        plan.sync_ns = plan.pick("sync", &[100, 1_000, 10_000]) * MICROSECOND;
+        plan.drift_ppm = plan.below("drift", 200);
+        plan.look_ns = plan.pick("look", &[0, 0, 20, 10_000]) * MICROSECOND;
+        plan.chaos_ns = (2 + plan.below("duration", 8)) * Nanos::SECOND;
+        plan.fault_gap_ns = plan.pick("fault-gap", &[100, 400, 1_500]) * Nanos::MILLISECOND;
+        plan.hand_over_gap_ns = plan.pick("hand-over-gap", &[30, 200, 1_000]) * Nanos::MILLISECOND;
+        plan
+    }
+
+    /// A generator whose numbers depend only on the seed and on `name`.
+    pub(crate) fn random(&self, name: &str) -> Prng {
+        Prng::new(Fingerprint::new(self.seed).bytes(name.as_bytes()).finish())
+    }
+
+    pub(crate) fn below(&self, name: &str, bound: u64) -> u64 {
+        self.random(name).below(bound)
+    }
+
+    pub(crate) fn chance(&self, name: &str, percent: u64) -> bool {
+        self.below(name, 100) < percent
+    }
+
+    pub(crate) fn pick<T: Copy>(&self, name: &str, choices: &[T]) -> T {
+        choices[self.below(name, choices.len() as u64) as usize]
+    }
+
+    /// Makes the cluster one of `nodes` equal voters.
+    pub(crate) fn resize(&mut self, nodes: usize) {
+        self.nodes = nodes;
+        self.priorities = vec![1; nodes];
+        self.observers = vec![false; nodes];
+    }
+
+    pub(crate) fn set_up_quiet(&mut self) {
+        self.think_ns *= 20;
+        self.chaos_ns *= 6;
+        self.fault_gap_ns *= 4;
+    }
+
+    pub(crate) fn set_up_short(&mut self) {
+        self.pace = SHORT_PACE;
+        self.load.shrink_for_short_run();
+        self.chaos_ns = (300 + self.below("duration", 900)) * Nanos::MILLISECOND;
+        self.fault_gap_ns = self.pick("fault-gap", &[20, 50, 150]) * Nanos::MILLISECOND;
+        self.hand_over_gap_ns = self.hand_over_gap_ns.min(100 * Nanos::MILLISECOND);
+        self.heartbeat_ns = 15 * Nanos::MILLISECOND;
+        self.leader_timeout_ns /= SHORT_PACE;
+        self.start_wait_ns = self.pick("start-wait", &[10, 100]) * Nanos::MILLISECOND;
+        self.clients = self.clients.min(2);
+        self.think_ns = self.pick("think", &[5, 20]) * Nanos::MILLISECOND;
+        self.command_bytes_max = self.command_bytes_max.min(200);
+        self.segment_bytes = SEGMENT_BYTES_MIN;
+        self.window_bytes = SEGMENT_BYTES_MIN / 2;
+        self.sync_ns /= 10;
+        self.detour.1 = self.detour.1.min(30 * Nanos::MILLISECOND);
+        self.look_ns = self.look_ns.min(2 * Nanos::MILLISECOND);
+    }
+
+    pub(crate) fn set_up_priorities(&mut self) {
+        let mut random = self.random("priority-values");
+        self.priorities.fill_with(|| random.below(4) as u8);
+        if self.priorities.iter().all(|priority| *priority == 0) {
+            self.priorities[0] = 1;
+        }
+    }
+
+    pub(crate) fn set_up_observers(&mut self) {
+        let mut random = self.random("observer-nodes");
+        let mut wanted = 1 + random.below(2);
+        let first = random.below(self.nodes as u64) as usize;
+        for node in (first..self.nodes).chain(0..first) {
+            if wanted > 0 && (0..self.nodes).any(|other| other != node && self.is_electable(other))
+            {
+                self.observers[node] = true;
+                wanted -= 1;
+            }
+        }
+    }
+
+    pub(crate) fn set_up_far_observers(&mut self) {
+        self.far = (80 * Nanos::MILLISECOND, 10_000);
+    }
+
+    pub(crate) fn set_up_small_memory(&mut self) {
+        self.segment_bytes = 64 * 1024;
+        self.window_bytes = 32 * 1024;
+        self.command_bytes_max = self.pick("command-bytes", &[200, 1_000, 4_000]);
+        self.terms_max = self.pick("term-starts", &[TERM_STARTS_MAX, TERM_STARTS_FEW]);
+    }
+
+    pub(crate) fn set_up_retention(&mut self) {
+        self.retention_bytes = 128 * 1024;
+    }
+
+    pub(crate) fn set_up_designated_primary(&mut self) {
+        self.solo = true;
+        self.designated_primary = NodeId(self.pick("primary", &[0, 1]));
+    }
+
+    pub(crate) fn set_up_local_reads(&mut self) {
+        self.askers = self.pick("local-readers", &[1, 2]);
+    }
+
+    pub(crate) fn allow_member_changes(&mut self) {
+        self.members_change = true;
+        // Many leaders fail to reach a quorum here, so a log can have many uncommitted term starts.
+        self.terms_max = TERM_STARTS_MAX;
     }
 
     /// Whether this is a short run, of about a second.
@@ -319,77 +372,9 @@ impl Plan {
         self.segment_bytes == SEGMENT_BYTES_MIN && !self.is_short()
     }
 
-    /// Enables member changes in a sixth of the runs without stories. These runs have no faults that
-    /// lose state, because the fault budget would depend on the changing member list.
-    fn draw_member_changes(&mut self) {
-        let mut random = Prng::new(self.seed ^ 0x4D45_4D42);
-        if self.nodes >= 3 && random.below(6) == 0 {
-            self.allow_member_changes();
-        }
-    }
-
-    pub(crate) fn allow_member_changes(&mut self) {
-        self.members_change = true;
-        let forgets = [
-            Fault::PowerLoss,
-            Fault::Blackout,
-            Fault::Wipe,
-            Fault::Rot,
-            Fault::Diverge,
-            Fault::OneDoor,
-        ];
-        self.faults &= !forgets.iter().fold(0, |bits, kind| bits | kind.bit());
-        // Any node may become a voter, and its vote must arrive before the candidate gives up.
-        self.far = (0, 0);
-        // Many leaders fail to reach a quorum here, so a log can have many uncommitted term starts.
-        self.terms_max = TERM_STARTS_MAX;
-    }
-
-    /// Draws election priorities from 0 (never leads) to 3, in a third of the runs.
-    fn draw_priorities(&mut self, random: &mut Prng) {
-        if random.below(3) > 0 {
-            return;
-        }
-        for priority in &mut self.priorities {
-            *priority = random.below(4) as u8;
-        }
-        if self.priorities.iter().all(|priority| *priority == 0) {
-            self.priorities[0] = 1;
-        }
-    }
-
-    /// Enables leadership transfers in a third of the runs. Also decides on single-node client
-    /// restrictions and client pauses.
-    fn draw_hand_overs(&mut self) {
-        let mut random = Prng::new(self.seed ^ 0x4841_4E44);
-        self.hand_over_gap_ns = [30, 200, 1_000][index(&mut random, 3)] * Nanos::MILLISECOND;
-        let bit = Fault::HandOver.bit();
-        self.faults = if random.below(3) == 0 { self.faults | bit } else { self.faults & !bit };
-        self.draw_restrictions();
-        self.draw_client_pauses();
-    }
-
     /// Whether this kind of fault happens.
     pub(crate) fn has(&self, kind: Fault) -> bool {
         self.faults & kind.bit() != 0
-    }
-
-    /// Gives a quarter of the clusters observers, which are remote in a third of those.
-    fn draw_observers(&mut self) {
-        let mut random = Prng::new(self.seed ^ 0x4F42_5345);
-        if self.nodes == 1 || random.below(4) > 0 {
-            return;
-        }
-        for _ in 0..=index(&mut random, 2) {
-            let node = index(&mut random, self.nodes as u64);
-            self.observers[node] = true;
-            if !(0..self.nodes).any(|node| self.is_electable(node)) {
-                self.observers[node] = false;
-            }
-        }
-        if random.below(3) == 0 {
-            self.far = (80 * Nanos::MILLISECOND, 10_000);
-        }
     }
 
     /// Whether a node may lead.
@@ -401,58 +386,6 @@ impl Plan {
     /// The indexes of the configured voters.
     pub fn voters(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.nodes).filter(|&node| !self.observers[node])
-    }
-
-    /// In a third of the runs, keeps so little log in memory that a returning node needs catch-up.
-    fn shrink_memory(&mut self) {
-        let mut random = Prng::new(self.seed ^ 0x4c41_4e45);
-        if random.below(3) == 0 {
-            self.segment_bytes = 64 * 1024;
-            self.window_bytes = 32 * 1024;
-            self.command_bytes_max = [200, 1_000, 4_000][index(&mut random, 3)];
-            // Half of these also enable retention.
-            self.retention_bytes = [0, 128 * 1024][index(&mut random, 2)];
-            self.terms_max = [TERM_STARTS_MAX, TERM_STARTS_FEW][index(&mut random, 2)];
-        }
-    }
-
-    /// Draws the plan of a seed with only this story, at the cluster size that the story needs.
-    #[must_use]
-    pub fn telling(seed: u64, story: Story) -> Self {
-        let mut plan = Self::draw(seed, Some(story.size().unwrap_or(3)));
-        let mut random = Prng::new(seed);
-        plan.select_stories(&mut random, false);
-        plan.stories = vec![story];
-        story.set_up(&mut plan, &mut random);
-        plan
-    }
-
-    /// Selects stories, and adapts the run to them: busy clients, and usually few random faults.
-    fn select_stories(&mut self, random: &mut Prng, any_size: bool) {
-        let mut story = Story::ALL[index(random, Story::ALL.len() as u64)];
-        self.stories = vec![story];
-        if random.below(4) == 0 {
-            self.stories.push(Story::ALL[index(random, Story::ALL.len() as u64)]);
-        }
-        let mut apart = Prng::new(self.seed ^ 0x4150_4152);
-        if apart.below(4) == 0 {
-            story = Story::APART[index(&mut apart, Story::APART.len() as u64)];
-            self.stories = vec![story];
-        }
-        self.start_wait_ns = [100 * Nanos::MILLISECOND, Nanos::SECOND][index(random, 2)];
-        self.think_ns = [1, 3][index(random, 2)] * Nanos::MILLISECOND;
-        self.chaos_ns = (4 + random.below(6)) * Nanos::SECOND;
-        self.commands = 2_000 / self.clients as u64;
-        if random.below(4) > 0 {
-            self.fault_gap_ns = 4 * Nanos::SECOND;
-        }
-        if let (Some(nodes), true) = (story.size(), any_size) {
-            self.nodes = nodes;
-            self.priorities.resize(nodes, 1);
-            self.observers.resize(nodes, false);
-            self.priorities[0] = self.priorities[0].max(1);
-        }
-        story.set_up(self, random);
     }
 
     /// Enables only these kinds of fault.
@@ -469,12 +402,4 @@ impl Plan {
     pub fn majority(&self) -> usize {
         self.voters().count() / 2 + 1
     }
-}
-
-const MICROSECOND: u64 = 1_000;
-/// The [`Plan::pace`] of short runs.
-const SHORT_PACE: u64 = 3;
-
-fn index(random: &mut Prng, bound: u64) -> usize {
-    random.below(bound) as usize
 }

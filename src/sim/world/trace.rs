@@ -1,5 +1,6 @@
 //! The trace of a run: always a hash, to compare two runs of a seed, and text on request.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use quorate_base::types::Nanos;
@@ -53,7 +54,23 @@ impl Trace {
     }
 
     /// All retained lines.
-    pub(crate) fn into_lines(self) -> Vec<String> {
-        self.lines.unwrap_or_default().into()
+    pub(crate) fn into_lines(mut self) -> Vec<String> {
+        self.lines.take().unwrap_or_default().into()
     }
+}
+
+thread_local! {
+    static ABANDONED: Cell<Option<VecDeque<String>>> = const { Cell::new(None) };
+}
+
+impl Drop for Trace {
+    fn drop(&mut self) {
+        ABANDONED.set(self.lines.take());
+    }
+}
+
+/// The lines of this thread's last run, if a failed assertion has left it without an outcome.
+#[cfg(feature = "command")]
+pub(crate) fn take_abandoned_lines() -> Vec<String> {
+    ABANDONED.take().unwrap_or_default().into()
 }

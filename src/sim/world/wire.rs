@@ -15,8 +15,6 @@ use quorate_stream::channel::loans::Lent;
 use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
 
-/// The size of a socket's receive buffer, in bytes.
-const INBOX_BYTES_MAX: usize = 1024 * 1024;
 /// The most datagrams that one poll returns.
 const BATCH_MAX: usize = 32;
 /// The largest datagram, including its header and MAC, in bytes.
@@ -75,8 +73,8 @@ pub(crate) type SharedPort = Rc<RefCell<Port>>;
 
 impl Port {
     /// A datagram arrives; a full buffer drops it.
-    pub(crate) fn arrive(&mut self, from: Endpoint, bytes: Rc<[u8]>) {
-        if self.inbox_bytes + bytes.len() > INBOX_BYTES_MAX {
+    pub(crate) fn arrive(&mut self, from: Endpoint, bytes: Rc<[u8]>, plan: &Plan) {
+        if self.inbox_bytes + bytes.len() > plan.load.socket_bytes {
             self.overflowed += 1;
             return;
         }

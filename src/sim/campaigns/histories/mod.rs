@@ -2,7 +2,7 @@
 //!
 //! The seed selects one of the stories in `stories.rs`. The nodes then restart in any order, also
 //! while the link fails again, and the operator finally lets the losing side rejoin. `checks.rs`
-//! lists the invariants. Every second seed has the operator of `operator.rs` or `abandoned.rs` in place
+//! lists the invariants. Half of the seeds have the operator of `operator.rs` or `abandoned.rs` in place
 //! of a story, or else the bank of `payments.rs`.
 
 mod abandoned;
@@ -20,12 +20,12 @@ use self::stories::Story;
 use crate::check::Violation;
 use crate::faults::interruptions::Interrupt;
 use crate::faults::nemesis::{AGREE_NS, Phase};
+use crate::features::{Feature, Overrides};
 use crate::host::machine::Part;
 use crate::world::paths::Traffic;
 use crate::world::plan::Plan;
 use crate::world::{Outcome, World, play_out};
 use quorate_base::link::{Durability, DurabilityLevel};
-use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Generation, Nanos};
 use quorate_control::controller::Surplus;
@@ -80,62 +80,36 @@ impl Plan {
     #[doc(hidden)]
     #[must_use]
     pub fn for_histories(seed: u64) -> Self {
-        let mut random = Prng::new(seed ^ 0x4849_5354);
-        let has_sites = Story::of(seed).is_some_and(|story| story.has_sites(random.below(2) == 0));
-        let sizes = if has_sites { [4, 6] } else { [3, 5] };
-        let nodes = sizes[random.below(2) as usize];
-        let drawn = Self::draw_short(seed, Some(nodes));
-        let pays = seed % 16 == 15;
-        // Only at this level can a power cut take a whole term with its payments.
-        let level = if seed % 32 == 31 { DurabilityLevel::Memory } else { DurabilityLevel::Disk };
-        let plan = Self {
-            durability: Durability { leader: level, follower: level },
-            priorities: vec![1; nodes],
-            observers: vec![false; nodes],
-            clients: 3,
-            readers: 0,
-            askers: 1,
-            commands: u32::MAX.into(),
-            pays,
-            think_ns: if pays { 3 * MS } else { 25 * MS },
-            command_bytes_max: 200,
-            session_timeout_ns: 2 * Nanos::SECOND,
-            loss: drawn.loss.min(1000),
-            far: (0, 0),
-            look_ns: 0,
-            fault_gap_ns: u64::MAX / 4,
-            faults: 0,
-            stories: Vec::new(),
-            members_change: false,
-            crash_hints: false,
-            ..drawn
-        };
-        let plan = if has_sites { plan.with_sites() } else { plan };
-        // The stories replace the random faults and their phases.
-        Self { chaos_ns: 3600 * Nanos::SECOND, faults: 0, ..plan }
+        Overrides::with(&[Feature::Histories]).plan(seed)
     }
 
-    /// Whether a planted bug shows only in the history campaign.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn needs_histories(mutant: Mutant) -> bool {
-        matches!(
-            mutant,
-            Mutant::OutliveSuccessor
-                | Mutant::ForgetSuccessor
-                | Mutant::KeepSecondBootstrap
-                | Mutant::ReadSuperseded
-                | Mutant::PreferEarlierChoice
-                | Mutant::ForgetSeenHistory
-                | Mutant::HighestGenerationWins
-                | Mutant::YieldToLeaderless
-                | Mutant::YieldToRemoved
-                | Mutant::BootstrapFromCopy
-                | Mutant::ForgetWait
-                | Mutant::CallAfterLoss
-                | Mutant::TrustFormerLeader
-                | Mutant::ActivityDecides
-        )
+    pub(crate) fn set_up_histories(&mut self) {
+        let story = Story::of(self);
+        let has_sites = story.is_some_and(|it| it.has_sites(self.chance("history-sites", 50)));
+        self.resize(self.pick("nodes", if has_sites { &[4, 6] } else { &[3, 5] }));
+        self.set_up_short();
+        self.pays = story.is_none() && self.chance("payments", 14);
+        // Only at this level can a power cut take a whole term with its payments.
+        let is_in_memory = self.pays && self.chance("payments-in-memory", 50);
+        let level = if is_in_memory { DurabilityLevel::Memory } else { DurabilityLevel::Disk };
+        self.durability = Durability { leader: level, follower: level };
+        self.clients = 3;
+        self.askers = 1;
+        self.commands = u32::MAX.into();
+        self.think_ns = if self.pays { 3 * MS } else { 25 * MS };
+        self.command_bytes_max = 200;
+        self.session_timeout_ns = 2 * Nanos::SECOND;
+        self.loss = self.loss.min(1000);
+        self.look_ns = 0;
+        if self.pays {
+            self.features.add(Feature::Effects);
+        }
+        if has_sites {
+            self.set_up_sites();
+        }
+        // The stories replace the random faults and their phases.
+        self.chaos_ns = 3600 * Nanos::SECOND;
+        self.fault_gap_ns = u64::MAX / 4;
     }
 }
 
@@ -149,7 +123,7 @@ pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
     world.phase = Phase::Calm;
     world.faults.interruptions.when = Interrupt::AtRandom;
     let random = Prng::new(plan.seed ^ 0x5249_5641);
-    let losses = Story::of(plan.seed).is_none().then(Losses::new);
+    let losses = Story::of(plan).is_none().then(Losses::new);
     let mut campaign = Campaign {
         world,
         random,
@@ -201,7 +175,7 @@ impl Campaign {
         if self.world.plan.pays {
             return self.pay_across_restores();
         }
-        let Some(story) = Story::of(self.world.plan.seed) else { return self.operate() };
+        let Some(story) = Story::of(&self.world.plan) else { return self.operate() };
         self.tell(story)?;
         self.watch.guard(&self.world, &self.side(false));
         if story.leaves_two_sides() {
@@ -459,7 +433,7 @@ mod tests {
     #[test]
     fn followers_learn_of_the_first_command_before_the_periodic_announcement() {
         for seed in [1, 3, 5] {
-            let plan = Plan { loss: 0, ..Plan::for_histories(seed) };
+            let plan = Plan { loss: 0, ..Overrides::only(&[Feature::Histories]).plan(seed) };
             let mut world = World::new(&plan, false);
             world.begin();
             world.phase = Phase::Calm;

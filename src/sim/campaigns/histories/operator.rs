@@ -40,7 +40,7 @@ impl Campaign {
                 None => self.wait(MS)?,
             }
         };
-        if self.world.plan.seed % 8 == 1 {
+        if self.world.plan.chance("abandoned-recoveries", 28) {
             self.abandon_recoveries(&backup)?;
             return self.clean_up(&backup);
         }

@@ -5,6 +5,7 @@ use super::{Campaign, Checked, Choice, MS, checks};
 use crate::campaigns::sites;
 use crate::check::Violation;
 use crate::host::machine::{Alone, GROUP, Part};
+use crate::world::plan::Plan;
 use quorate_base::types::{Generation, Nanos, NodeId, Timestamp};
 use quorate_journal::backup::{Restoring, Taking, restore, take};
 use quorate_journal::storage::memory_disk::MemoryDisk;
@@ -59,8 +60,8 @@ impl Story {
         Self::ReplacedHostsBoot,
     ];
 
-    pub(super) fn of(seed: u64) -> Option<Self> {
-        seed.is_multiple_of(2).then_some(Self::ALL[(seed / 2 % Self::ALL.len() as u64) as usize])
+    pub(super) fn of(plan: &Plan) -> Option<Self> {
+        plan.chance("history-has-story", 50).then(|| plan.pick("history-story", &Self::ALL))
     }
 
     /// `drawn` decides for a story that works with and without sites.

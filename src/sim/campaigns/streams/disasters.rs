@@ -171,7 +171,7 @@ impl Campaign {
     /// The log's checkers and the client's session cannot outlive a loss of committed entries.
     fn lose_entries(&mut self) {
         self.world.checks.suspend();
-        self.world.clients[0].start_afresh(&self.world.plan);
+        self.world.clients.iter_mut().for_each(|client| client.start_afresh(&self.world.plan));
         self.truth.record_loss();
     }
 

@@ -1,5 +1,5 @@
 //! The stream campaign: subscribers follow a cluster through two or three disasters, some of which
-//! lose committed entries. The seed selects the first two, so 36 consecutive seeds have every pair.
+//! lose committed entries.
 //!
 //! The nodes run the production output store and the server's decisions. Subscribers exchange
 //! SoupBinTCP bytes with them. `checks.rs` lists the invariants.
@@ -20,11 +20,11 @@ use self::server::Server;
 use self::subscriber::Subscriber;
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
+use crate::features::{Feature, Overrides};
 use crate::world::plan::Plan;
 use crate::world::{Outcome, World, play_out};
 use quorate_base::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
 use quorate_base::link::{Durability, DurabilityLevel};
-use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
 
@@ -62,42 +62,32 @@ impl Plan {
     #[doc(hidden)]
     #[must_use]
     pub fn for_streams(seed: u64) -> Self {
-        let nodes = [1, 3, 3, 3, 3, 3, 3, 5][Prng::new(seed ^ 0x4E4F_4445).below(8) as usize];
-        let drawn = Self::draw_short(seed, Some(nodes));
-        Self {
-            streams: true,
-            durability: Durability {
-                leader: DurabilityLevel::Memory,
-                follower: DurabilityLevel::Memory,
-            },
-            priorities: vec![1; nodes],
-            observers: vec![false; nodes],
-            clients: 1,
-            readers: 0,
-            askers: 0,
-            commands: u32::MAX.into(),
-            think_ns: 15 * MS,
-            command_bytes_max: 6000,
-            retention_bytes: SEGMENT_BYTES_MIN,
-            terms_max: TERM_STARTS_MAX,
-            loss: drawn.loss.min(1000),
-            // The disasters replace the random faults and their phases.
-            chaos_ns: 3600 * Nanos::SECOND,
-            fault_gap_ns: u64::MAX / 4,
-            faults: 0,
-            stories: Vec::new(),
-            members_change: false,
-            crash_hints: false,
-            ..drawn
-        }
+        Overrides::with(&[Feature::Streams]).plan(seed)
     }
 
-    /// Whether a planted bug shows only in the stream campaign.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn needs_streams(mutant: Mutant) -> bool {
-        use Mutant::{ResumeUnchecked, ServeStale, ServeUnsettledRights, TrimUnstoredLog};
-        matches!(mutant, ResumeUnchecked | TrimUnstoredLog | ServeStale | ServeUnsettledRights)
+    pub(crate) fn set_up_streams(&mut self) {
+        self.resize(self.pick("nodes", &[1, 3, 3, 3, 3, 3, 3, 5]));
+        self.set_up_short();
+        self.streams = true;
+        self.durability =
+            Durability { leader: DurabilityLevel::Memory, follower: DurabilityLevel::Memory };
+        self.clients = 1;
+        self.commands = u32::MAX.into();
+        self.think_ns = 15 * MS;
+        self.command_bytes_max = 6000;
+        self.retention_bytes = SEGMENT_BYTES_MIN;
+        self.terms_max = TERM_STARTS_MAX;
+        self.loss = self.loss.min(1000);
+        // The disasters replace the random faults and their phases.
+        self.chaos_ns = 3600 * Nanos::SECOND;
+        self.fault_gap_ns = u64::MAX / 4;
+    }
+
+    fn disasters(&self) -> Vec<Disaster> {
+        let count = if self.chance("three-disasters", 33) { 3 } else { 2 };
+        let mut random = self.random("disasters");
+        let kinds = Disaster::ALL.len() as u64;
+        (0..count).map(|_| Disaster::ALL[random.below(kinds) as usize]).collect()
     }
 }
 
@@ -138,10 +128,7 @@ impl Campaign {
         self.pause(1200 * MS)?;
         self.back_up()?;
         self.pause(300 * MS)?;
-        let (seed, kinds) = (self.world.plan.seed, Disaster::ALL.len() as u64);
-        let third = self.random.below(3 * kinds);
-        for index in [seed / kinds % kinds, seed % kinds, third] {
-            let Some(&disaster) = Disaster::ALL.get(index as usize) else { break };
+        for disaster in self.world.plan.disasters() {
             self.strike(disaster)?;
             let longest = [TURN_NS, 1500 * MS][self.random.below(2) as usize];
             self.pause(longest)?;
@@ -154,7 +141,7 @@ impl Campaign {
         self.wait_until(2 * AGREE_NS, |it| it.operator.has_repaired() && it.is_orderly())?;
         // New commands reuse the numbers of the lost messages.
         self.pause(600 * MS)?;
-        self.world.clients[0].budget = 0;
+        self.world.clients.iter_mut().for_each(|client| client.budget = 0);
         self.operator.is_done = true;
         if !self.wait_until(AGREE_NS, |it| it.is_orderly() && it.world.all_agree())? {
             return Err(Violation::liveness(self.world.describe()));

@@ -1,14 +1,14 @@
 //! The stream campaign passes, and each of its checkers can fail.
 
 use super::Disaster;
+use crate::features::{Feature, Overrides};
 use crate::{Plan, run};
 use quorate_base::mutants::Mutant;
 
 /// Runs with three nodes in which `disaster` strikes twice.
 fn plans(disaster: Disaster) -> impl Iterator<Item = Plan> {
-    let kinds = Disaster::ALL.len();
-    let seeds = (disaster as u64 * (kinds as u64 + 1)..).step_by(kinds * kinds);
-    seeds.map(Plan::for_streams).filter(|plan| plan.nodes == 3)
+    let plans = (0..).map(|seed| Overrides::only(&[Feature::Streams]).plan(seed));
+    plans.filter(move |plan| plan.nodes == 3 && plan.disasters()[..2] == [disaster; 2])
 }
 
 #[test]

@@ -7,15 +7,11 @@ const MS: u64 = Nanos::MILLISECOND;
 
 /// Three nodes without random faults, whose logs have reached their third segment or later.
 fn grown() -> World {
-    let mut plan = Plan::draw(1, Some(3));
-    (plan.stories, plan.stops, plan.members_change) = (Vec::new(), false, false);
-    (plan.priorities, plan.observers, plan.far) = (vec![1; 3], vec![false; 3], (0, 0));
+    let mut plan = Plan::fixed(1, 3);
     plan.durability = Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk };
     (plan.clients, plan.commands, plan.think_ns) = (3, 400, 5 * MS);
-    (plan.loss, plan.duplicate, plan.corrupt, plan.detour) = (0, 0, 0, (0, 1));
     (plan.command_bytes_max, plan.retention_bytes, plan.sync_ns) = (1_000, 0, MS);
     (plan.chaos_ns, plan.fault_gap_ns) = (3_000 * MS, u64::MAX / 4);
-    plan.only(&[]);
     let mut world = World::new(&plan.with_host_faults(), false);
     world.begin();
     while world.now.0 < 2_000 * MS {

@@ -5,7 +5,6 @@ use super::{CHAOS_NS, Guest};
 use crate::check::Violation;
 use crate::faults::identities::{FIRST_CREDENTIAL, first_credential};
 use crate::faults::nemesis::Phase;
-use crate::host::machine::limits;
 use crate::world::World;
 use crate::world::coverage::Coverage;
 use quorate_base::frame::run::Unpacker;
@@ -67,7 +66,7 @@ impl Cluster {
     /// The limits of the state, which are the same for every seed.
     #[must_use]
     pub fn limits(guest: &Guest) -> StateLimits {
-        limits(&guest.clone().plan(0))
+        guest.clone().plan(0).state_limits()
     }
 
     #[must_use]
@@ -93,19 +92,8 @@ impl Cluster {
             self.issue_credential();
         }
         self.end_session();
-        match self.world.phase {
-            // The phase ends when no client waits, which busy clients would rarely allow.
-            Phase::Quorum { .. } => {
-                for (client, before) in
-                    self.world.clients.iter_mut().zip(&self.world.nemesis.answered_before)
-                {
-                    if client.answered > *before {
-                        client.budget = 0;
-                    }
-                }
-            }
-            Phase::Whole { .. } => self.goal = self.goal.or(Some(self.read.0)),
-            _ => {}
+        if matches!(self.world.phase, Phase::Whole { .. }) {
+            self.goal = self.goal.or(Some(self.read.0));
         }
         Ok(())
     }

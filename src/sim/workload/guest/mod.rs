@@ -15,8 +15,9 @@ pub use self::requests::COMMAND_BYTES_MAX;
 pub(crate) use self::requests::{Requests, unpadded};
 use crate::campaigns::upgrade::NEW_VERSION;
 use crate::faults::Fault;
+use crate::features::{Feature, Overrides};
+use crate::workload::load::Load;
 use crate::world::plan::Plan;
-use quorate_base::limits::TERM_STARTS_MAX;
 use quorate_base::types::Nanos;
 use quorate_machine::service::{IdentityName, Service};
 
@@ -38,6 +39,9 @@ const FAULTS: [Fault; 11] = [
     Fault::ClientDies,
     Fault::HandOver,
 ];
+
+/// The features that a guest's runs draw. The others need the ledger, or are not about the service.
+const FEATURES: [Feature; 3] = [Feature::Keys, Feature::CrashHints, Feature::Bursts];
 
 /// Creates a service in its initial state.
 pub type Build = Box<dyn Fn() -> Box<dyn Service> + Send + Sync>;
@@ -66,28 +70,25 @@ impl Guest {
 
     /// The timing of a short run, with frequent snapshots and the shortest session timeout.
     fn plan(self, seed: u64) -> Plan {
-        let (nodes, clients) = (if seed % 5 == 4 { 5 } else { 3 }, self.clients.len());
-        let drawn = Plan::draw_short(seed, Some(nodes));
+        let clients = self.clients.len();
+        let nodes = Plan::without_features(seed).pick("nodes", &[3, 3, 3, 3, 5]);
+        let mut overrides = Overrides::with(&[Feature::Short, Feature::Effects]).nodes(nodes);
+        overrides.without =
+            Feature::ALL.iter().copied().filter(|it| !FEATURES.contains(it)).collect();
+        let drawn = overrides.plan(seed);
         let mut plan = Plan {
             clients,
             commands: u32::MAX.into(),
             think_ns: REQUEST_GAP_NS * clients as u64,
             in_flight: 4,
+            load: Load::default(),
             command_bytes_max: requests::PADDING_BYTES_MAX,
-            readers: 0,
-            askers: 0,
-            priorities: vec![1; nodes],
-            observers: vec![false; nodes],
             loss: drawn.loss.min(20_000),
             session_timeout_ns: Nanos::SECOND,
             chaos_ns: CHAOS_NS,
             fault_gap_ns: 200 * Nanos::MILLISECOND,
             hand_over_gap_ns: 2 * Nanos::SECOND,
-            terms_max: TERM_STARTS_MAX,
-            stories: Vec::new(),
             retention_bytes: 32 * 1024,
-            members_change: false,
-            stops: false,
             upgrade: self.builds.0.1.is_some(),
             guest: Some(self),
             ..drawn

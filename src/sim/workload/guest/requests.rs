@@ -37,7 +37,7 @@ impl Requests {
             }
             batch => {
                 let batch: Vec<_> = batch.iter().map(|command| with_length(command)).collect();
-                client.send_batch(&batch.iter().map(Vec::as_slice).collect::<Vec<_>>())?
+                client.send_batch(&batch.iter().map(Vec::as_slice).collect::<Vec<_>>(), None)?
             }
         };
         self.sent = self.sent.max(number);
