@@ -249,7 +249,9 @@ enum Verdict {
 
 pub fn run_campaign(args: &Args) -> u8 {
     if args.campaigns {
-        CAMPAIGNS.iter().for_each(|it| println!("{} {}", it.name, it.flags(None)));
+        for campaign in CAMPAIGNS {
+            println!("{} {}", campaign.name, campaign.flags(None));
+        }
         return EXIT_DONE;
     }
     if let Some(conflict) = args.conflict() {

@@ -108,6 +108,7 @@ pub(crate) struct Handover {
 }
 
 /// One client, across its restarts.
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(crate) struct SimClient {
     number: usize,
     pub(crate) clock: Clock,

@@ -107,7 +107,7 @@ pub struct Plan {
     pub retention_bytes: u64,
     /// Whether members are added, removed, promoted and demoted.
     pub members_change: bool,
-    /// See [`Plan::with_sites`].
+    /// Whether the nodes form sites, between which the operator switches.
     pub sites: bool,
     /// The time between two site switches in a full-length run, ns.
     pub(crate) site_period_ns: u64,
@@ -119,17 +119,17 @@ pub struct Plan {
     pub stops: bool,
     /// Whether the run ends with a permanent quorum loss and a forced recovery.
     pub loses_quorum: bool,
-    /// See [`Plan::on_odd_network`].
+    /// Set if some links lack multicast or have a small MTU.
     pub odd_network: Option<OddNetwork>,
     /// Whether segment files are lost or damaged, and a wall clock steps by a year.
     pub host_faults: bool,
     /// Whether voters get true and false crash hints.
     pub crash_hints: bool,
-    /// See [`Plan::with_upgrade`].
+    /// Whether the nodes get a new version of the service.
     pub upgrade: bool,
-    /// See [`Plan::for_streams`].
+    /// Whether the run follows the script for output streams.
     pub streams: bool,
-    /// See [`Plan::with_rising_limits`].
+    /// Whether the operator raises limits.
     pub raises_limits: bool,
     /// A slow bank takes the calls, and the operator restores backups. Some history runs set it.
     pub(crate) pays: bool,
