@@ -55,9 +55,10 @@ impl Campaign {
         let Some(third) = third else {
             return format!("--from {from} --seeds {} {}", self.seeds, self.flags);
         };
-        let seeds = self.seeds.div_ceil(3);
+        let most = self.seeds.div_ceil(3);
+        let seeds = most.min(self.seeds - third * most);
         let flags = self.flags.replace("--any-coverage", "");
-        format!("--from {} --seeds {seeds} --any-coverage {flags}", from + third * seeds)
+        format!("--from {} --seeds {seeds} --any-coverage {flags}", from + third * most)
     }
 }
 
