@@ -114,7 +114,7 @@ impl TimeShares {
         let fresh = Account { session, opened_after: last, ..Account::default() };
         self.change(Payer(channel.0), |account| *account = fresh);
         // The waiting sessions pay for the newcomer's credit only once. Without this, sessions that
-        // each send one command could keep them waiting for ever.
+        // each send one command could keep them waiting forever.
         self.floor_ns += CREDIT_NS / (self.waiting.len() as u64 + 1);
     }
 

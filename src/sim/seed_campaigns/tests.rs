@@ -44,7 +44,9 @@ pub(super) fn passes(name: &str) {
 fn every_planted_bug_is_noticed() {
     let before = fs::read_to_string(SEEDS_FILE).unwrap();
     let recorded: BTreeMap<_, _> = before.lines().filter_map(|line| line.split_once(' ')).collect();
-    let (mut after, mut missed, mut outdated) = (String::new(), Vec::new(), 0);
+    let mut after = String::new();
+    let mut missed = Vec::new();
+    let mut outdated = 0;
     for (_, name, checkers) in Mutant::ALL {
         let from: u64 = recorded.get(name).map_or(0, |seed| seed.parse().unwrap());
         let args = parse(&format!("--mutant {name} --from {from} --seeds 10000"));

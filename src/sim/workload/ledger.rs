@@ -67,7 +67,8 @@ impl Ledger {
 
     /// An empty ledger, whose state hash diverges once `twist` is nonzero.
     pub(crate) fn of(plan: &Plan, twist: Arc<AtomicU64>, build: u32) -> Self {
-        let (effects, publishes) = (plan.uses(Feature::Effects), plan.uses(Feature::Publishing));
+        let effects = plan.uses(Feature::Effects);
+        let publishes = plan.uses(Feature::Publishing);
         let padding_bytes = plan.load.padding_bytes;
         Self { effects, publishes, padding_bytes, twist, build, in_force: build, ..Self::default() }
     }
