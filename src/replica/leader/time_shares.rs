@@ -30,6 +30,8 @@ struct Account {
     opened_after: ClientSequence,
     /// `None` until the session sends to a slow service.
     cost: Option<EntryCost>,
+    /// Until an entry is timed, `cost` follows the service's mean.
+    is_timed: bool,
     /// The estimate of `cost`.
     entry_ns: u64,
     applied_ns: u64,
@@ -76,6 +78,8 @@ pub(super) struct TimeShares {
     bookings: VecDeque<Booking>,
     /// The sum of the booked entries' weights.
     booked_ns: u64,
+    /// The cost of all sessions' commands together.
+    commands: EntryCost,
     floor_ns: u64,
     /// The highest usage that a session has had.
     highest_ns: u64,
@@ -88,6 +92,7 @@ impl TimeShares {
             waiting: Deadlines::new(channels),
             bookings: VecDeque::with_capacity(BOOKINGS_MAX),
             booked_ns: 0,
+            commands: EntryCost::default(),
             floor_ns: 0,
             highest_ns: 0,
         }
@@ -95,6 +100,7 @@ impl TimeShares {
 
     /// Forgets what waits and what is booked.
     pub(super) fn clear(&mut self) {
+        self.commands = EntryCost::default();
         while self.waiting.pop(Nanos(u64::MAX)).is_some() {}
         while let Some(booking) = self.bookings.pop_front() {
             self.change(booking.payer, |account| account.booked = 0);
@@ -140,7 +146,8 @@ impl TimeShares {
 
     fn estimate(&mut self, payer: Payer, untimed: u64, mean: Mean) -> Payer {
         let account = &mut self.accounts[payer.0 as usize];
-        if account.cost.is_none() {
+        // An estimate that has booked entries must stay, because their weights are in the sum.
+        if !account.is_timed && account.booked == 0 {
             let cost = EntryCost::assumed(mean.entry_ns, mean.sampled_ns, untimed);
             account.entry_ns = cost.entry_ns();
             account.cost = Some(cost);
@@ -159,6 +166,11 @@ impl TimeShares {
             0 => u64::MAX,
             weight_ns => room_ns.div_ceil(weight_ns),
         }
+    }
+
+    /// What a command has cost lately, whichever session has sent it.
+    pub(super) fn command_ns(&self) -> u64 {
+        self.commands.entry_ns().min(QUEUE_NS)
     }
 
     /// What the booked entries take of the window.
@@ -198,11 +210,15 @@ impl TimeShares {
                 front.first = applied.next();
             }
             let entries = last.min(applied).0 + 1 - first.0;
+            if payer != self.others() {
+                self.commands.note(entries, entry_ns);
+            }
             self.change(payer, |account| {
                 let is_same = account.session == session;
                 let Some(cost) = account.cost.as_mut().filter(|_| is_same) else { return };
                 account.applied_ns += cost.note(entries, entry_ns);
                 account.entry_ns = cost.entry_ns();
+                account.is_timed = true;
                 account.booked = account.booked.saturating_sub(entries);
             });
         }

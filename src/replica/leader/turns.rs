@@ -269,6 +269,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         turns.mean = turns.admission.mean(counted);
         // The entries of quick batches have not been charged yet.
         turns.settle(applied, 0);
+        // The records of many new sessions lower the mean, and say nothing about their commands.
+        turns.mean.entry_ns = turns.mean.entry_ns.max(turns.shares.command_ns());
         self.book_appended();
         let has_commands_in_flight = self.sent_in_flight() > 0;
         let turns = &mut self.as_leader.turns;

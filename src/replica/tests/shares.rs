@@ -144,6 +144,22 @@ fn idle_service_takes_a_cheap_burst_at_once_and_a_slow_one_in_turns() {
 }
 
 #[test]
+fn many_records_of_the_engine_do_not_let_a_new_sessions_backlog_in() {
+    let mut costed = Costed::new(Route::Own, &[(CHEAP, 0); 2]);
+    costed.run(5);
+    for _ in 0..30 {
+        costed.burst(0, 2 * MS, 1);
+    }
+    costed.rig.world.append(300, 32);
+    costed.run(100);
+    let tail = |it: &Costed| it.rig.world.nodes[0].core.log.tail().sequence.0;
+    let before = tail(&costed);
+    costed.send(1, 2 * MS, 200);
+    costed.until(|it| tail(it) > before);
+    assert!(tail(&costed) - before <= 20, "{}", tail(&costed) - before);
+}
+
+#[test]
 fn many_cheap_commands_do_not_let_a_slow_backlog_in() {
     let mut costed = Costed::new(Route::Own, &[(CHEAP, 0), (2 * MS, 1)]);
     costed.run(50);
