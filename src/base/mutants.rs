@@ -265,6 +265,8 @@ pub enum Mutant {
     ActivityDecides,
     /// A leader reports a resent command as expired although it is in the log.
     ExpireResent,
+    /// A leader's core tells its control thread only once that a node may be readmitted.
+    ReportReadmissionOnce,
     /// A raised limit copies the session table through its image, which needs every reply's bytes.
     GrowThroughImage,
     /// A leader reads the channel of a waiting session without asking whether it is still open.

@@ -71,6 +71,8 @@ use quorate_stream::{Report, Sender, SenderSettings, Transmit};
 const SEND_BYTES_MAX: usize = 256 * 1024;
 /// Maximum sends in one duty cycle, so that sending never starves receiving.
 const SENDS_MAX: usize = 16;
+/// How often control is reminded of a node that still waits for its readmission, ns.
+const READMIT_REPEAT_NS: u64 = Nanos::SECOND;
 
 /// The leader's buffers and tables. They are allocated once and reused in every term.
 #[derive(Debug)]
@@ -160,8 +162,9 @@ pub(super) struct Rejoin {
     needed: Position,
     /// End of an entry appended after that. Its commit proves that this leader had not been replaced.
     proof: Option<Position>,
-    /// `Readmit` has been sent to control.
-    reported: bool,
+    /// When `Readmit` may next be sent to control. It is repeated, because control drops it when it
+    /// rejects the node, or hears a late announcement from before the loss.
+    report_at: Nanos,
 }
 
 /// A new commit position that no other datagram has carried is sent in a heartbeat after this, ns.
@@ -537,7 +540,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 incarnation: progress.incarnation,
                 needed: tail,
                 proof: None,
-                reported: false,
+                report_at: Nanos(0),
             }),
         };
         leading.any_rejoined |= leading.rejoins[peer].is_some();
@@ -641,6 +644,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// that is committed and the node has synced the log as of its return, asks control to readmit it.
     #[cold]
     fn check_rejoins(&mut self, now: Now) {
+        let once = self.planted(Mutant::ReportReadmissionOnce);
         for peer in 0..self.settings.peers.len() {
             let Work::Leader(leading) = &mut self.work else { return };
             let (progress, pauses) = (leading.others[peer], leading.pauses());
@@ -661,7 +665,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Some(proof) => {
                     assert!(proof > rejoin.needed, "the entry follows the node's return");
                     let whole = progress.durable >= rejoin.needed && self.commit.0 >= proof;
-                    if whole && !core::mem::replace(&mut rejoin.reported, true) {
+                    if whole && now.at >= rejoin.report_at {
+                        rejoin.report_at =
+                            if once { Nanos(u64::MAX) } else { now.at.plus(READMIT_REPEAT_NS) };
                         let Rejoin { incarnation, needed, .. } = *rejoin;
                         let node = self.settings.peers[peer].node;
                         self.notify_control(CoreToControl::Readmit { node, incarnation, needed });

@@ -23,6 +23,7 @@ mod planted;
 mod power;
 mod power_storage;
 mod quorum;
+mod readmission;
 mod retention;
 mod rules;
 mod schedules;
