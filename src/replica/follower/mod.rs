@@ -42,6 +42,7 @@ use quorate_stream::transport::datagram::{
     STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
 };
 use quorate_stream::transport::network::{Destination, Network};
+use quorate_stream::transport::path_mtu::NAK_DATAGRAM_RANGES;
 use quorate_stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
 
 /// First retry delay of a match request, ns. It doubles up to the heartbeat interval.
@@ -579,8 +580,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             );
             header.incarnation = U32::new(identity.incarnation.0);
             header.stamp = U64::new(now.at.0);
-            self.counters.naks_sent += 1;
-            self.network.send(to, &header, &[], ranges.as_bytes());
+            for ranges in ranges.chunks(NAK_DATAGRAM_RANGES) {
+                self.counters.naks_sent += 1;
+                self.network.send(to, &header, &[], ranges.as_bytes());
+            }
         }
     }
 

@@ -1,7 +1,10 @@
 //! Networks without multicast or with a small MTU, at the default timeouts.
 
-use super::{Fault, Played, Script};
+use super::{Fault, MS, Played, Script};
+use crate::check::Violation;
+use crate::host::machine::Part;
 use crate::world::odd_network::{Multicast, OddNetwork};
+use crate::world::paths::Traffic;
 
 fn on(multicast: [Multicast; 3], mtu: [usize; 3]) -> Script {
     let mut script = Script::of(3);
@@ -53,4 +56,26 @@ fn a_small_mtu_is_found_for_a_member_that_has_lost_its_log() {
     let mut script = on([Multicast::Always; 3], [usize::MAX, usize::MAX, 1_372]);
     (script.plan.command_bytes_max, script.plan.in_flight) = (16, 1);
     assert_undisturbed(&script.at(1_500, Fault::Wipe, 2, 5).play(), "too-large-for-path");
+}
+
+#[test]
+fn member_with_many_gaps_asks_for_them_over_a_small_mtu() -> Result<(), Violation> {
+    let mut script = on([Multicast::Always; 3], [usize::MAX, usize::MAX, 600]);
+    script.plan.command_bytes_max = 16;
+    script.plan.think_ns = 10 * MS;
+    script.plan.commands = 400;
+    let mut stage = script.serving();
+    // Every second command is too large for the path, and the leader cannot learn that yet.
+    stage.world.paths.cut(2, 0, Traffic::Data, true);
+    stage.world.plan.command_bytes_max = 1_000;
+    stage.run(700)?;
+    // After this pause, the requests for all gaps are due at once.
+    stage.suspend(2, Part::Core, 120);
+    stage.run(200)?;
+    let goal = stage.seen(0).tail.position;
+    assert!(stage.seen(2).tail.position.plus(50_000) < goal);
+    stage.world.paths.heal();
+    stage.run(1_000)?;
+    assert!(stage.seen(2).tail.position >= goal, "{:?}", stage.seen(2));
+    Ok(())
 }

@@ -6,7 +6,7 @@
 
 use super::datagram::NakRange;
 use super::network::PathOptions;
-use quorate_base::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX};
+use quorate_base::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX, LANE_GAPS_MAX};
 use quorate_base::types::{Nanos, Position};
 
 /// UDP payload that fits the minimum MTU of IPv6, and so nearly every tunnel.
@@ -22,6 +22,9 @@ pub static PADDING: [u8; DATAGRAM_BYTES_MAX] = [0; DATAGRAM_BYTES_MAX];
 const STEPS: [usize; 3] = [DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_SAFE, 512];
 /// Most bytes that header, channel header, channel MAC and encryption add to the bytes of a stream.
 const OVERHEAD_BYTES: usize = 148;
+/// The most ranges in a NAK datagram. A receiver does not learn the size of its path, so they fit the smallest.
+pub const NAK_DATAGRAM_RANGES: usize = (STEPS[2] - OVERHEAD_BYTES) / size_of::<NakRange>();
+const _: () = assert!(LANE_GAPS_MAX <= NAK_DATAGRAM_RANGES);
 /// Requests for one position that rule out random loss.
 const NAKS_MIN: u32 = 6;
 /// How long the position must have been stuck, in nanoseconds.
