@@ -112,7 +112,6 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
             controller.members.grant();
         }
         let logged = in_force(&log, &state, applied.0).list;
-        controller.has_logged_members = !logged.is_empty();
         controller.wants_snapshot = notes.wants_snapshot;
         controller.ancestry = ancestry(&log, &state, applied.0);
 
@@ -222,7 +221,6 @@ fn controller_settings<M, V, S: Service>(
         service_versions: state.service().versions().into(),
         service_version: state.service_version(),
         skips,
-        has_logged_members: false,
         wants_snapshot: false,
         modes: Modes::default(),
         ancestry: Ancestry::default(),

@@ -190,6 +190,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         // The catch-up transport needs the generation to serve repairs before any election.
         core.publish_role();
         core.find_list();
+        // Control may run before this core does, and must not act on the configured members meanwhile.
+        core.check_member_list();
         core
     }
 

@@ -95,10 +95,8 @@ const FEW_VOTERS_NS: u64 = 60 * Nanos::SECOND;
 pub struct ControllerSettings {
     pub election: ElectionSettings,
     pub heartbeat_ns: u64,
-    /// Starts with the configured member list. The core then sends the logged one.
+    /// Starts with the configured member list. The logged one is waiting for the first cycle.
     pub members: Changes,
-    /// The log has a member list.
-    pub has_logged_members: bool,
     /// An empty log begins with the leader's snapshot, even if the peers still have all entries.
     pub wants_snapshot: bool,
     /// The length of one second of a designated primary's wait, ns.
@@ -187,8 +185,6 @@ pub struct Controller {
     discards: Discards,
     /// The core's last refusal of a transfer was because the source's log does not continue its own.
     has_refused_log: bool,
-    /// The core has not sent the logged member list yet.
-    awaits_members: bool,
     incomplete_report_at: Nanos,
     rival_report_at: Option<Nanos>,
     /// The last [`ControlToCore::RefuseReads`], so that only a change is sent.
@@ -246,7 +242,6 @@ impl Controller {
             stance: Stance::new(settings.modes.wait),
             discards: Discards::new(settings.modes.unreported),
             has_refused_log: false,
-            awaits_members: settings.has_logged_members,
             incomplete_report_at: Nanos(0),
             rival_report_at: None,
             ancestry: settings.ancestry,
@@ -329,7 +324,6 @@ impl Controller {
     }
 
     fn adopt_members(&mut self, now: Nanos, list: &ListInForce) {
-        self.awaits_members = false;
         self.members.adopt(list);
         let list = self.members.list();
         self.addresses.adopt(list);

@@ -125,8 +125,6 @@ impl Controller {
                     self.send(node, &Datagram::Discard(self.own, receipt));
                 }
             }
-            // The logged list holds a part of this history's record. The sender repeats its statement.
-            Datagram::History(..) if self.awaits_members => {}
             Datagram::History(node, ref statement) => {
                 self.on_statement((node, from), is_listed, statement);
             }
@@ -154,10 +152,6 @@ impl Controller {
         sender: &Sender,
     ) -> Admission {
         let node = envelope.from;
-        // The logged list holds a part of this history's record. The sender repeats its message.
-        if self.awaits_members && self.other_generation(&envelope).is_some() {
-            return Admission::Consumed;
-        }
         // Anyone can claim a node id, so only a datagram from its address says anything about the node.
         let is_genuine = self.addresses.accepts(&envelope, from)
             || (self.addresses.listed(node).is_none()

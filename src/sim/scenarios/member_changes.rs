@@ -40,6 +40,19 @@ fn removed_node_need_not_hold_later_commands() -> Result<(), Violation> {
     stage.end().map(drop)
 }
 
+/// Otherwise it would, for example, offer the keys of a rotation to a removed node.
+#[test]
+fn control_thread_that_runs_before_the_core_has_the_logged_members() -> Result<(), Violation> {
+    let mut stage = Script::of(3).serving();
+    stage.change(2, REMOVE)?;
+    stage.world.crash(1);
+    stage.world.start(1)?;
+    stage.suspend(1, Part::Core, 100);
+    stage.run(20)?;
+    assert_eq!(stage.process(1).controller.members().list().members().count(), 2);
+    Ok(())
+}
+
 #[test]
 fn overdue_timer_of_a_removed_leader_does_not_delay_the_end_of_a_run() -> Result<(), Violation> {
     let mut script = Script::of(3);
