@@ -265,6 +265,22 @@ pub enum Mutant {
     ActivityDecides,
     /// A leader reports a resent command as expired although it is in the log.
     ExpireResent,
+    /// A leader hands over to a higher priority although `takeover` is `manual`.
+    FailBackUnasked,
+    /// A leader ignores `takeover = automatic`.
+    NeverFailBack,
+    /// A leader ignores the state of its disk.
+    StayOnBadDisk,
+    /// A tie-breaker keeps its vote however long it is silent.
+    KeepSilentTieBreaker,
+    /// A site takes over without copying the newest log of its members.
+    TakeOverUnsynced,
+    /// A node enters the next phase of a key rotation without the members' reports.
+    RotateUnheard,
+    /// An identity with suspended names may open a new one.
+    IgnoreSuspension,
+    /// A catch-up source sends only the start of each requested piece.
+    ServeSmallPieces,
     /// A leader's core tells its control thread only once that a node may be readmitted.
     ReportReadmissionOnce,
     /// A raised limit copies the session table through its image, which needs every reply's bytes.
@@ -406,6 +422,14 @@ impl Mutant {
         (Self::YieldToRemoved, "yield-to-removed", &["keeps_serving"]),
         (Self::ShareGatewaySession, "share-gateway-session", &["fenced", "same_bytes"]),
         (Self::NameWithoutFence, "name-without-fence", &["fenced"]),
+        (Self::FailBackUnasked, "fail-back-unasked", &["failback"]),
+        (Self::NeverFailBack, "never-fail-back", &["failback"]),
+        (Self::StayOnBadDisk, "stay-on-bad-disk", &["bad_disk"]),
+        (Self::KeepSilentTieBreaker, "keep-silent-tie-breaker", &["tie_breaker"]),
+        (Self::TakeOverUnsynced, "take-over-unsynced", &["lost_in_silence"]),
+        (Self::RotateUnheard, "rotate-unheard", &["key_rotation"]),
+        (Self::IgnoreSuspension, "ignore-suspension", &["held_names"]),
+        (Self::ServeSmallPieces, "serve-small-pieces", &["catches_up", "liveness"]),
         (Self::BootstrapFromCopy, "bootstrap-from-copy", &["accepted_loss"]),
         (Self::ForgetWait, "forget-wait", &["one_history"]),
         (Self::CallAfterLoss, "call-after-loss", &["one_key"]),

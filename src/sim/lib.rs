@@ -17,6 +17,7 @@
 //! | `workload` | The service, clients and readers |
 //! | `faults` | The nemesis, and each kind of fault with its state |
 //! | `campaigns` | Runs with a subject of their own, and the operations that end a run |
+//! | `operator` | The operator's duties, such as a key rotation, each with its checkers |
 //! | `check` | The checkers |
 //!
 //! # Invariants
@@ -45,6 +46,7 @@ mod host;
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
 mod model;
+mod operator;
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
 mod scenarios;

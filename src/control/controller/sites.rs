@@ -17,6 +17,7 @@ use quorate_base::frame::history::Seen;
 use quorate_base::frame::levels::SITES_LEVEL;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::members::sites::SiteName;
+use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, NodeId};
 
 /// A log sync has short timeouts, and the next one continues it. A take-over starts this many.
@@ -57,6 +58,8 @@ impl Controller {
         if self.election.is_syncing_log() {
             return Ok(None);
         }
+        let overwrite = request.overwrite || self.mutants.has(Mutant::TakeOverUnsynced);
+        let request = Request { overwrite, ..request };
         let newest = self.recovery.newest_answer();
         let plan = self.plan_recovery(now, request, astray, random);
         if let Err(Refusal::Other(OverrideRefusal::Behind { .. })) = plan

@@ -7,15 +7,17 @@ use crate::membership::changes::MembershipChange;
 use crate::membership::tie_breakers::{Heard, Promotion, Votes};
 use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::ListedMember;
+use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, NodeId};
 
 impl Controller {
     fn votes(&self) -> Votes<'_, impl Fn(NodeId) -> Heard> {
         let founding_level = self.shared.words().founding_level.load(Relaxed);
-        Votes::new(self.members.list(), self.levels.in_use(), founding_level, |node| Heard {
+        let never_silent = self.mutants.has(Mutant::KeepSilentTieBreaker);
+        Votes::new(self.members.list(), self.levels.in_use(), founding_level, move |node| Heard {
             never_leads: self.overwrite.says_it_never_leads(node),
             is_present: self.election.is_present(node),
-            silence_ns: self.election.silence_ns(self.now, node),
+            silence_ns: if never_silent { 0 } else { self.election.silence_ns(self.now, node) },
         })
     }
 

@@ -1,6 +1,6 @@
 //! Moves leadership away from an unhealthy disk, if a follower has a healthier one.
 
-use super::{Election, Output, Reason};
+use super::{Election, Mutant, Output, Reason};
 use crate::event::{Event, TransferFailure};
 use crate::message::Message;
 use crate::monitor::disk::DiskState;
@@ -43,6 +43,7 @@ impl Election {
         let waits =
             self.settings.durability.leader == DurabilityLevel::Disk || self.out_of_segments;
         match self.disk {
+            _ if self.has(Mutant::StayOnBadDisk) => false,
             DiskState::Good => false,
             DiskState::Low | DiskState::Full => true,
             DiskState::Stalled => waits,

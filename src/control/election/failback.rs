@@ -7,7 +7,7 @@
 
 use core::cmp::Reverse;
 
-use super::{Election, Phase};
+use super::{Election, Mutant, Phase};
 use quorate_base::types::Nanos;
 
 /// How long the preferred node must have followed before the first transfer, and the longest such wait, ns.
@@ -41,7 +41,9 @@ impl Election {
     /// The follower with the highest priority above this node's, among those whose disk is no worse.
     fn preferred_leader(&self) -> Option<usize> {
         let own = self.settings.members[self.own].priority;
-        if !self.settings.takeover && own > 0 {
+        let is_automatic = (self.settings.takeover && !self.has(Mutant::NeverFailBack))
+            || self.has(Mutant::FailBackUnasked);
+        if !is_automatic && own > 0 {
             return None;
         }
         let better = self.followers().filter(|(index, member)| {

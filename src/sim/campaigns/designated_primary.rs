@@ -8,9 +8,11 @@ use crate::host::machine::{Alone, Machine, Opened};
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_base::frame::history::{self, Scope};
+use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::generations;
 use quorate_base::types::{Leadership, Nanos, NodeId, Term};
 use quorate_control::changes::MembershipChange;
+use quorate_control::forced_recovery::former_voters;
 use quorate_control::rejoin::next_generation;
 use quorate_journal::recovery::new_generation::Opening;
 use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
@@ -63,10 +65,12 @@ impl Machine {
                     recovered.state.left || self.files.0.wait(recovered.state.leadership).is_some();
                 let list = in_force(&log, &state, applied).list;
                 let list = survivors_list(plan, own, &recovered, &list, why, is_excluded);
-                Some(list.map_err(|refusal| RecoveryError::Io {
+                let list = list.map_err(|refusal| RecoveryError::Io {
                     action: "going on alone".to_owned(),
                     error: io::Error::other(refusal),
-                })?)
+                })?;
+                let has_marks = state.feature_level() >= LEVEL_4;
+                Some(if has_marks { former_voters::mark(&before, &list) } else { list })
             }
         };
         if let Some(list) = list {

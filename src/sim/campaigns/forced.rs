@@ -52,10 +52,18 @@ impl Machine {
     pub(crate) fn start_modes(&mut self, plan: &Plan, promised: Leadership) -> Modes {
         let modes = self.modes.take().unwrap_or_else(|| {
             let used = self.files.0.has_overwrite() && !plan.mutants().has(Mutant::OverwriteAgain);
-            let mode = startup(self.wants_overwrite, used, plan.observers[self.node]);
-            Modes { armed: mode == Startup::Armed, supervised: true, ..Modes::default() }
+            let always_follower = self.always_follower;
+            let follows = always_follower || plan.observers[self.node];
+            let armed = startup(self.wants_overwrite, used, follows) == Startup::Armed;
+            Modes { always_follower, armed, supervised: true, ..Modes::default() }
         });
-        Modes { wait: self.files.0.wait(promised), restored: self.files.0.restored.get(), ..modes }
+        let files = &self.files.0;
+        Modes {
+            wait: files.wait(promised),
+            restored: files.restored.get(),
+            unreported: files.unreported.get(),
+            ..modes
+        }
     }
 
     /// Whether the node may still start an overwrite, or has started one.

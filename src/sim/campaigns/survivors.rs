@@ -29,8 +29,9 @@ use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::generations::Discarded;
 use quorate_base::link::Recency;
-use quorate_base::types::{Nanos, NodeId, Position, Tail};
+use quorate_base::types::{Nanos, NodeId, Position, Sequence, Tail};
 use quorate_control::changes::MembershipChange;
 use quorate_control::disk::DiskState;
 use quorate_control::forced_recovery::online::{
@@ -92,7 +93,7 @@ pub(crate) struct Lost {
     /// The time of the loss. `before` has the commands that the survivor had applied by then, and
     /// `answered` those that were sent and acknowledged since.
     since: Nanos,
-    before: Vec<u64>,
+    pub(crate) before: Vec<u64>,
     answered: BTreeSet<u64>,
 }
 
@@ -129,7 +130,7 @@ pub(crate) fn survivors_list(
 
 impl Lost {
     /// For the recovery of a stopped survivor, whose history stays.
-    fn new(survivor: usize, plan: &Plan, since: Nanos) -> Self {
+    pub(crate) fn new(survivor: usize, plan: &Plan, since: Nanos) -> Self {
         Self {
             survivor,
             online: false,
@@ -218,7 +219,7 @@ impl World {
 
     /// Undoes the clock steps. A plan with a slow clock gives up too little, and then the survivor
     /// need not win. The model of rival histories covers that.
-    fn synchronise_clocks(&mut self) {
+    pub(crate) fn synchronise_clocks(&mut self) {
         let processes = self.machines.iter().filter_map(|it| it.process.as_ref());
         let logged = processes.map(|it| it.core.state().time());
         let shown = self.machines.iter().map(|it| it.clock.wall(self.now));
@@ -271,7 +272,7 @@ impl World {
                 self.look_again(until, Phase::Lost(Stage::Back { until }))
             }
             Stage::Back { until } => {
-                if !self.decide_who_keeps()? {
+                if !self.rejoin_site() && !self.decide_who_keeps()? {
                     return Ok(());
                 }
                 self.count_answers_after_overwrite();
@@ -416,6 +417,9 @@ impl World {
     /// Whether all configured voters vote again. If not, asks the leader to promote one.
     pub(crate) fn are_voters_again(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
+        if self.plan.sites {
+            return true; // the leader promotes its site by itself
+        }
         let voters: Vec<usize> = self.plan.voters().collect();
         let local = self.machines[leader].clock.local(self.now);
         let process = self.process(leader);
@@ -471,7 +475,17 @@ impl Machine {
         let store = NodeStateStore::open(&self.disk, GROUP, NodeId(self.node as u16));
         let store = store.map_err(RecoveryError::NodeState)?;
         let (boot, settings) = (self.boot(), self.recovery_settings(plan));
-        recover(&self.disk, &mut self.tier, &settings, &store, boot)?;
+        let recovered = recover(&self.disk, &mut self.tier, &settings, &store, boot)?;
+        let first = Sequence(at.map_or(0, |at| at.sequence.0) + 1);
+        let last = recovered.tail.sequence;
+        self.files.0.unreported.set((first <= last).then_some(Discarded {
+            generation: recovered.last.generation,
+            first,
+            last,
+            // The nodes only pass the count on.
+            commands: 0,
+            is_whole_log: at.is_none(),
+        }));
         store.update(NodeState::renounce).map_err(RecoveryError::NodeState)?;
         if abandons {
             store.update(NodeState::abandon).map_err(RecoveryError::NodeState)?;

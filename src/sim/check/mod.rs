@@ -17,6 +17,7 @@
 pub(crate) mod bank;
 mod commands;
 mod effects;
+mod held_names;
 mod history;
 mod leadership;
 mod local;
@@ -161,6 +162,16 @@ pub const CHECKERS: &[&str] = &[
     "fairness",
     "feature_level",
     "revoked",
+    "held_names",
+    "discard_report",
+    "failback",
+    "raised_durability",
+    "bad_disk",
+    "tie_breaker",
+    "key_rotation",
+    "site_take_over",
+    "catches_up",
+    "catch_up_frame",
     "liveness",
     "recovery",
 ];

@@ -16,13 +16,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use zerocopy::FromBytes;
 
 use super::commands::may_release_replies;
+use super::held_names::HeldNames;
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
 use quorate_base::frame::Kind;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::holder::HolderRecord;
+use quorate_base::frame::identities::SessionCredential;
 use quorate_base::frame::levels::{LEVEL_5, LEVEL_7};
 use quorate_base::frame::names::{ExpiredNames, NameChange};
+use quorate_base::frame::output::IdentityName;
 use quorate_base::frame::payload::{SessionClose, SessionOpen};
 use quorate_base::frame::run;
 use quorate_base::types::{Position, Sequence, SessionId};
@@ -99,6 +102,7 @@ struct Logged {
     inherited: u64,
     /// Its nonce, until it closes.
     nonce: Option<u64>,
+    credential: Option<(IdentityName, u64)>,
     holder: Option<u64>,
     /// The id of its name's row, if it has a name.
     row: Option<u64>,
@@ -125,6 +129,7 @@ pub(super) struct Sessions {
     expiry: ExpiredNames,
     /// An operator has changed names in this run.
     has_operator: bool,
+    held_names: HeldNames,
     opened: BTreeSet<u64>,
     /// The client, number and hash of each command that was sent.
     sent: BTreeSet<(u64, u64, u64)>,
@@ -161,10 +166,15 @@ impl Sessions {
             {
                 self.change_names(change);
             }
+            if header.kind() == Some(Kind::GroupSetting) {
+                self.held_names.follow(payload);
+            }
             if header.kind() == Some(Kind::SessionOpen)
-                && let Ok((open, _)) = SessionOpen::ref_from_prefix(payload)
+                && let Ok((open, rest)) = SessionOpen::ref_from_prefix(payload)
             {
-                self.open(SessionId(header.first_sequence().0), open.nonce.get());
+                let session = SessionId(header.first_sequence().0);
+                self.open(session, open.nonce.get());
+                self.logged.entry(session).or_default().credential = SessionCredential::read(rest);
             }
             if header.kind() == Some(Kind::SessionClose)
                 && core.state().feature_level() >= LEVEL_7
@@ -190,6 +200,7 @@ impl Sessions {
                 self.add_command(session, prefix.client_sequence.get(), entry)?;
             }
         }
+        self.held_names.compare(core)?;
         if self.has_operator {
             self.compare_rows(core)?;
         }
@@ -202,8 +213,14 @@ impl Sessions {
             // A session that is open brings the row back when it expires.
             NameChange::End { row, .. } => self.expired.retain(|_, name| name.0 != row),
             NameChange::SetExpired(rule) => self.expiry = rule,
-            NameChange::Keep { .. } => {
-                unreachable!("simulated clients take a new name with each credential")
+            // The operator keeps only closed rows, which the old credential cannot open again.
+            NameChange::Keep { row, identity, credential, nonce } => {
+                let old = self.expired.iter().find(|(_, name)| name.0 == row).map(|(old, _)| *old);
+                if self.held_names.keep(identity, credential, nonce)
+                    && let Some(name) = old.and_then(|old| self.expired.remove(&old))
+                {
+                    self.expired.insert(nonce, name);
+                }
             }
         }
     }
@@ -238,7 +255,7 @@ impl Sessions {
         let logged = self.logged.entry(SessionId(close.session.get())).or_default();
         let Some(nonce) = logged.nonce.take() else { return };
         if close.reason == CloseReason::Asked as u8
-            || self.expiry == ExpiredNames::Forget
+            || (self.expiry == ExpiredNames::Forget && !self.held_names.is_held(logged.credential))
             || logged.commands.is_empty()
         {
             self.expired.remove(&nonce);

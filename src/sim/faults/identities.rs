@@ -26,6 +26,7 @@ use quorate_base::types::{Nanos, Sequence};
 use quorate_machine::service::hash::Fingerprint;
 use quorate_replica::RoleState;
 use quorate_replica::clients::identities::IdentityLink;
+use quorate_replica::clients::key_census::KeyCensus;
 use quorate_replica::clients::names::NameLink;
 use quorate_stream::auth::identity_keys::IdentityKeys;
 use quorate_stream::auth::proof::{Issuers, Prover, Secret};
@@ -87,7 +88,7 @@ fn keyed_hash(key: &[u8; 32], parts: &[&[u8]]) -> [u8; 32] {
     core::array::from_fn(|index| bytes[index % 8])
 }
 
-fn name(plan: &Plan, client: usize) -> IdentityName {
+pub(crate) fn name(plan: &Plan, client: usize) -> IdentityName {
     let given = plan.guest.as_ref().and_then(|guest| guest.clients[client]);
     given.unwrap_or_else(|| IdentityName::parse(&[b'a' + client as u8]).expect("a letter"))
 }
@@ -104,12 +105,17 @@ pub(crate) fn prover(plan: &Plan, client: usize, id: u64) -> Prover {
     Prover::new(name(plan, client), id, secret)
 }
 
-/// Gives a core the identity key, in a run with identities or `names`. Returns the channel for changes.
+/// Gives a core the identity key, in a run with identities, `names` or a `census`. Returns the channel for changes.
 pub(crate) fn identity_link(
     plan: &Plan,
     names: Option<NameLink>,
+    census: Option<KeyCensus>,
 ) -> Option<(Sender<(ChangeRecord, Who)>, IdentityLink)> {
-    if !plan.uses(Feature::Revocations) && plan.guest.is_none() && names.is_none() {
+    if !plan.uses(Feature::Revocations)
+        && plan.guest.is_none()
+        && names.is_none()
+        && census.is_none()
+    {
         return None;
     }
     let (changes, keys, mut key_file) = (bounded(1), bounded(1), IdentityKeys::default());
@@ -126,7 +132,7 @@ pub(crate) fn identity_link(
             spare,
             copies,
             applied,
-            census: None,
+            census: census.map(Box::new),
             names: names.map(Box::new),
         },
     ))
@@ -192,9 +198,10 @@ impl World {
 
     pub(crate) fn submit_identity_change(&mut self, node: usize, change: Change) {
         self.trace.line(self.now, || format!("node {node}: is to make {change:?}"));
+        let record = change.record().with_held_names(self.holds_names());
         let process = self.process(node);
         if let Some(changes) = &process.identity_changes {
-            let _ = changes.try_send((change.record(), Who::default()));
+            let _ = changes.try_send((record, Who::default()));
             let _ = process.control_link.to_core.try_send(ControlToCore::Identities);
         }
         self.wake_soon(node, Part::Core);

@@ -158,7 +158,7 @@ impl World {
         self.coverage.hit(step, 1);
     }
 
-    fn stored_state(&self, node: usize) -> Result<NodeState, Violation> {
+    pub(crate) fn stored_state(&self, node: usize) -> Result<NodeState, Violation> {
         let id = NodeId(node as u16);
         let store = NodeStateStore::open(&self.machines[node].disk, GROUP, id);
         let state = store.map_err(|error| failed(node, &error))?.state();

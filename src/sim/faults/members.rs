@@ -1,6 +1,7 @@
 //! Changes the member list during the faults, through the production code: nodes are added, removed,
 //! promoted and demoted. A removed node keeps running, and may not know that it was removed.
 
+use crate::features::Feature;
 use crate::host::machine::{Part, SimCore};
 use crate::world::World;
 use crate::world::plan::Plan;
@@ -112,7 +113,21 @@ impl World {
                 _ => ("member-removed", MembershipChange::Remove(id)),
             },
         };
-        if process.controller.members_mut().ask(local, request, PATIENCE_NS).is_ok() {
+        let controller = &mut process.controller;
+        let is_refused = controller.follower_needed_as_leader(&request).is_some()
+            || controller.follower_needed_for_quorum(&request);
+        // A removed node misses the rotations, and the operator does not copy the key file to it.
+        let lacks_keys =
+            self.plan.uses(Feature::KeyRotation) && matches!(request, MembershipChange::Add { .. });
+        if is_refused || lacks_keys {
+            return;
+        }
+        let promotion = controller.promotion(&request);
+        if controller.members_mut().ask(local, request, PATIENCE_NS).is_ok() {
+            controller.members_mut().set_promotion(promotion);
+            if request == MembershipChange::Remove(id) {
+                self.operator.keys.leaving |= 1 << node;
+            }
             process.change = Some(name);
             self.trace.line(self.now, || format!("node {leader}: is to change {request:?}"));
             self.wake_soon(leader, Part::Control);

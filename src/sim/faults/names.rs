@@ -30,7 +30,7 @@ impl World {
     pub(crate) fn manage_names(&mut self, node: usize) {
         let process = self.machines[node].process.as_ref().expect("it runs");
         let operator = &mut self.faults.names;
-        let Some(changes) = &process.name_changes else { return };
+        let Some(names) = &process.names else { return };
         if self.phase != Phase::Chaos
             || self.now < operator.change_at
             || !matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
@@ -46,7 +46,7 @@ impl World {
             None => NameChange::SetExpired(ExpiredNames::Keep),
         };
         // The leader may drop the request, or lose it with its leadership.
-        let _ = changes.try_send((change, Who::default()));
+        let _ = names.changes.try_send((change, Who::default()));
         let _ = process.control_link.to_core.try_send(ControlToCore::Identities);
         self.trace.line(self.now, || format!("node {node}: is {change}"));
         self.wake_soon(node, Part::Core);

@@ -45,6 +45,8 @@ pub(crate) enum Phase {
     Calm,
     /// At least a majority is connected. It must answer every client before `until`.
     Quorum { until: Nanos },
+    /// All nodes are connected, and the operator works through chores, which have their own deadlines.
+    Operating,
     /// All nodes are connected, and must converge before `until`.
     Whole { until: Nanos },
     /// Busy clients overload the service beside a modest one.
@@ -433,11 +435,11 @@ impl World {
                 }
                 if self.clients_are_answered() {
                     self.paths.heal();
-                    let until = self.now.plus(AGREE_NS);
-                    return self.enter(Phase::Whole { until });
+                    return self.finish_duties();
                 }
                 self.look_again(until, phase)?;
             }
+            Phase::Operating => self.see_chores()?,
             Phase::Whole { until } => {
                 if self.is_hopeless() {
                     self.stop_as_it_must();
@@ -477,6 +479,9 @@ impl World {
         } else if self.plan.loses_its_quorum() {
             self.group_end = None; // a forced recovery may shorten the logs that the stop has left
             self.begin_loss()
+        } else if self.plan.uses(Feature::SiteTakeOver) {
+            self.group_end = None;
+            self.begin_take_over()
         } else if self.plan.uses(Feature::Skip) {
             self.begin_skipping()
         } else if self.plan.uses(Feature::Backlog) {

@@ -11,7 +11,10 @@ mod selection;
 pub(crate) use self::exclusions::{reason_against, reason_against_fault};
 pub(crate) use self::selection::Overrides;
 use crate::world::plan::Plan;
-use Feature::{Crowd, Effects, LocalReads, Names, Observers, Publishing, Retention, SmallMemory};
+use Feature::{
+    Crowd, Effects, Keys, LocalReads, MemberChanges, NameChanges, Names, Observers, Priorities,
+    Publishing, Retention, Revocations, Sites, SmallMemory,
+};
 use core::fmt;
 
 /// The largest simulated cluster.
@@ -160,6 +163,18 @@ features! {
     Limits = row("limits", 30).set_up(|plan| plan.raises_limits = true),
     /// Some members get no multicast, and some paths have a small MTU.
     OddNetwork = row("odd-network", 14).set_up(Plan::set_up_odd_network),
+    /// The operator changes the cluster settings, and lets the highest priority lead.
+    Failback = row("failback", 15).needs(&[Priorities]),
+    /// The leader's disk stalls or runs low on space.
+    BadDisks = row("bad-disks", 15),
+    /// Some nodes are in the mode in which they never lead.
+    TieBreakers = row("tie-breakers", 10).needs(&[MemberChanges]),
+    /// The operator rotates the keys, and may start again or abort.
+    KeyRotation = row("key-rotation", 14).needs(&[Keys]),
+    /// The names of a replaced credential are suspended, and the operator keeps or ends them.
+    HeldNames = row("held-names", 10).needs(&[NameChanges, Revocations]),
+    /// One member's link has a limited bandwidth, and it must catch up under load.
+    NarrowLink = row("narrow-link", 12).nodes(2, 7),
 
     /// After the faults, busy clients overload the service beside one that asks for little.
     Contention = row("contention", 12).needs(&[Crowd]).set_up(Plan::set_up_contention),
@@ -171,6 +186,8 @@ features! {
     Backlog = row("backlog", 6).needs(&[Retention]),
     /// At the end, the quorum is lost for good, and the operator forces a recovery.
     QuorumLoss = row("quorum-loss", 15).nodes(2, 7).set_up(|plan| plan.loses_quorum = true),
+    /// At the end, the active site is lost, and the standby site takes over.
+    SiteTakeOver = row("site-take-over", 14).needs(&[Sites]),
 }
 
 impl Feature {

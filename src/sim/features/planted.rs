@@ -63,6 +63,14 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         }
         M::NameWithoutFence => &[Takeovers, Names],
         M::KeepRevokedSessions => &[Revocations],
+        M::FailBackUnasked => &[Priorities],
+        M::NeverFailBack => &[Failback],
+        M::StayOnBadDisk => &[BadDisks],
+        M::KeepSilentTieBreaker => &[TieBreakers],
+        M::TakeOverUnsynced => &[Sites, SiteTakeOver],
+        M::RotateUnheard => &[KeyRotation],
+        M::IgnoreSuspension => &[HeldNames],
+        M::ServeSmallPieces => &[NarrowLink],
         M::ExpireResent => &[Deadlines],
         M::ResumeUnchecked | M::TrimUnstoredLog | M::ServeStale | M::ServeUnsettledRights => {
             &[Streams]

@@ -1,16 +1,20 @@
 //! Catch-up traffic between simulated nodes. Requests and answers can be late, lost or
-//! obsolete on arrival. A source serves them from its disk.
+//! obsolete on arrival. They travel in the production frames, and a source serves them from its disk.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Acquire;
 
 use super::machine::GROUP;
+use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
 use quorate_base::link::{LogChunk, MatchReply};
-use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Generation, Nanos, NodeId, Position};
+use quorate_control::catch_up::wire::{self, CatchUpError, CatchUpNodes, ReadingEnd};
 use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpRequest, MatchAnswer, RangeRequest, Source,
 };
@@ -26,11 +30,78 @@ const LOG_SYNC_SOON_NS: u64 = 500 * Nanos::MILLISECOND;
 pub(crate) enum CatchUpMessage {
     Request(CatchUpRequest),
     Answer(CatchUpAnswer),
+    /// A message of a key rotation, and its answer.
+    Order {
+        number: u64,
+        text: String,
+    },
+    Said {
+        number: u64,
+        text: String,
+    },
     /// The connection to the sender broke.
     Broken,
 }
 
 impl World {
+    /// What `node` writes into its frames, and expects in those that it receives.
+    fn catch_up_nodes(&self, node: usize) -> CatchUpNodes {
+        let generation = match &self.machines[node].process {
+            Some(process) => Generation::from_u64(process.shared.words().generation.load(Acquire)),
+            // A start-up repair goes by the node state, if it can read that.
+            None => self.stored_state(node).map(|it| it.leadership.generation).unwrap_or_default(),
+        };
+        CatchUpNodes { group: GROUP, own: NodeId(node as u16), generation }
+    }
+
+    /// Decodes a frame. One from another generation closes the connection.
+    pub(crate) fn frame_arrives(
+        &mut self,
+        from: usize,
+        to: usize,
+        end: ReadingEnd,
+        bytes: &[u8],
+    ) -> Result<(), Violation> {
+        if self.machines[to].is_down() {
+            return Ok(());
+        }
+        let decoded = wire::decode(bytes, end, &self.catch_up_nodes(to));
+        let message = match decoded.map(|frame| frame.map(|frame| frame.message)) {
+            Ok(Some(wire::CatchUpMessage::Request(request))) => CatchUpMessage::Request(request),
+            Ok(Some(wire::CatchUpMessage::Answer(answer))) => CatchUpMessage::Answer(answer),
+            Ok(Some(wire::CatchUpMessage::Order { number, text })) => {
+                CatchUpMessage::Order { number, text }
+            }
+            Ok(Some(wire::CatchUpMessage::Said { number, text })) => {
+                CatchUpMessage::Said { number, text }
+            }
+            Err(CatchUpError::Generation(_)) => {
+                self.trace
+                    .line(self.now, || format!("node {to}: node {from} is of another generation"));
+                self.break_connection(from, to, end);
+                return Ok(());
+            }
+            other => {
+                let text = format!("node {to} reads a frame of node {from} as {other:?}");
+                return Err(Violation::new("catch_up_frame", text));
+            }
+        };
+        self.catch_up_arrives(from, to, message);
+        Ok(())
+    }
+
+    /// Tells the requester soon that the connection has broken on which `from` has sent to `to`.
+    fn break_connection(&mut self, from: usize, to: usize, end: ReadingEnd) {
+        const BREAK_NS: u64 = 20 * Nanos::MILLISECOND;
+        let at = self.now.plus(self.random.below(BREAK_NS));
+        let message = CatchUpMessage::Broken;
+        let event = match end {
+            ReadingEnd::Source => Event::CatchUp { from: to, to: from, message },
+            ReadingEnd::Asker => Event::CatchUp { from, to, message },
+        };
+        self.schedule(at, event);
+    }
+
     /// Queues a catch-up message for the node, or drops it if the node is down or the queue full.
     pub(crate) fn catch_up_arrives(&mut self, from: usize, to: usize, message: CatchUpMessage) {
         const WAITING_MAX: usize = 64;
@@ -47,7 +118,7 @@ impl World {
     }
 
     /// Handles a node's queued catch-up messages. Range and snapshot requests are served from disk.
-    pub(crate) fn receive_catch_up(&mut self, node: usize) {
+    pub(crate) fn receive_catch_up(&mut self, node: usize) -> Result<(), Violation> {
         let messages = core::mem::take(&mut self.machines[node].catch_up_inbox);
         for (from, message) in messages {
             let peer = NodeId(from as u16);
@@ -75,11 +146,18 @@ impl World {
                     }
                     self.handle_catch_up_input(node, CatchUpInput::Answered { from: peer, answer });
                 }
+                CatchUpMessage::Order { number, text } => {
+                    self.receive_key_order(node, peer, number, &text)?;
+                }
+                CatchUpMessage::Said { number, text } => {
+                    self.receive_key_answer(node, peer, number, &text)?;
+                }
                 CatchUpMessage::Broken => {
                     self.handle_catch_up_input(node, CatchUpInput::Broken(peer));
                 }
             }
         }
+        Ok(())
     }
 
     pub(crate) fn handle_catch_up_input(&mut self, node: usize, input: CatchUpInput) {
@@ -118,7 +196,10 @@ impl World {
 
     /// Answers a range request from the node's files. An unreadable disk gives an empty answer.
     pub(crate) fn serve(&self, node: usize, source: Source, range: &RangeRequest) -> CatchUpAnswer {
-        let (to, end) = source.serves(range);
+        let (mut to, end) = source.serves(range);
+        if self.plan.mutants().has(Mutant::ServeSmallPieces) {
+            to = to.min(range.from.plus(2048));
+        }
         let machine = &self.machines[node];
         let files = LogFiles::new(&machine.disk, machine.segment_bytes);
         let bytes: Arc<[u8]> = files.piece(range.from, to).unwrap_or_default().into();
@@ -151,23 +232,33 @@ impl World {
 
     /// Sends a catch-up message. Half of the losses also report a broken connection to the requester.
     pub(crate) fn send_catch_up(&mut self, from: usize, to: NodeId, message: &CatchUpMessage) {
-        const BREAK_NS: u64 = 20 * Nanos::MILLISECOND;
         if self.paths.blocks_catch_up {
             return;
         }
+        let (end, message) = match message.clone() {
+            CatchUpMessage::Request(it) => (ReadingEnd::Source, wire::CatchUpMessage::Request(it)),
+            CatchUpMessage::Answer(it) => (ReadingEnd::Asker, wire::CatchUpMessage::Answer(it)),
+            CatchUpMessage::Order { number, text } => {
+                (ReadingEnd::Source, wire::CatchUpMessage::Order { number, text })
+            }
+            CatchUpMessage::Said { number, text } => {
+                (ReadingEnd::Asker, wire::CatchUpMessage::Said { number, text })
+            }
+            CatchUpMessage::Broken => unreachable!("no node sends it"),
+        };
+        let mut bytes = Vec::new();
+        wire::encode(&mut bytes, &message, to, &self.catch_up_nodes(from));
+        let bytes: Rc<[u8]> = bytes.into();
         let to = usize::from(to.0);
         let ends = (Endpoint::Node(from), Endpoint::Node(to));
         let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);
-        let (asker, source) =
-            if matches!(message, CatchUpMessage::Request(_)) { (from, to) } else { (to, from) };
         if deliveries.iter().all(Option::is_none) && self.random.below(2) == 0 {
-            let at = self.now.plus(self.random.below(BREAK_NS));
-            let message = CatchUpMessage::Broken;
-            self.schedule(at, Event::CatchUp { from: source, to: asker, message });
+            self.break_connection(from, to, end);
         }
         for delivery in deliveries.into_iter().flatten() {
-            let message = message.clone();
-            self.schedule(self.now.plus(delivery.after_ns), Event::CatchUp { from, to, message });
+            let at = self.now.plus(delivery.after_ns);
+            let at = self.paths.narrow.queue_frame(at, (from, to), bytes.len());
+            self.schedule(at, Event::Frame { from, to, end, bytes: Rc::clone(&bytes) });
         }
     }
 }

@@ -81,6 +81,7 @@ impl World {
         let fresh = (CoreStatus::of(process.shared.words()), local);
         let (sample, local) = process.looked.take().unwrap_or(fresh);
         process.cycle_at = local;
+        let handing = process.controller.election().handing();
         process.receive_lists();
         process.handle(Input::Sample(sample));
         if let Some(applying) = process.applying {
@@ -95,7 +96,7 @@ impl World {
         self.check_clock(node);
         self.receive_notifications(node, local)?;
         self.checks.truncations_are_saved(node, &self.machines[node].disk)?;
-        self.receive_catch_up(node);
+        self.receive_catch_up(node)?;
         self.drive_repairs(node);
         let process = self.process(node);
         if let Some(tail) = process.controller.recovered_tail() {
@@ -105,6 +106,7 @@ impl World {
         process.handle(Input::Backlog(limit));
         self.operate(node, local)?;
         self.tick_controller(node, local, sample)?;
+        self.check_own_transfer(node, handing)?;
         self.drive_location_ownership(node, local)?;
         if self.carry_out(node)? {
             let process = self.process(node);
@@ -126,7 +128,7 @@ impl World {
         self.switch_sites(node, local);
         self.manage_identities(node);
         self.manage_names(node);
-        Ok(())
+        self.do_duties(node)
     }
 
     /// Ends a pending write of the hard state if it is due, and carries out what follows from it.
@@ -176,7 +178,7 @@ impl World {
         let ours = |bytes: &[u8]| is_ours(bytes, GROUP);
         let Some(bytes) = process.guard.strip(received, ours, |_| false) else { return Ok(()) };
         if process.guard.is_keyed() && ours(bytes) {
-            process.witness.control_datagram(received);
+            process.witness.control_datagram(received, process.guard.keys());
             Violation::keyed(process.witness.wrong())?;
         }
         let Ok(datagram) = Datagram::decode(bytes, GROUP) else { return Ok(()) };
@@ -311,7 +313,9 @@ impl World {
                         && self.plan.guest.is_none()
                     {
                         self.checks.halt_has_cause(node, event)?;
+                        self.see_setting(node, event)?;
                     }
+                    self.see_discard_report(&report);
                     self.count_report(node, &report);
                 }
                 Output::Stop(Stop::Halt | Stop::CannotApply) => {
@@ -449,7 +453,7 @@ impl World {
             Record::HardState(_) => unreachable!("its write takes time"),
             Record::FeatureLevel(level) => files.0.mark_level(level),
             Record::Wait(wait) => files.0.store_wait(wait),
-            Record::DiscardReported => {}
+            Record::DiscardReported => self.forget_discard(node)?,
             Record::Finalizing => self.store_finalizing_marker(node)?,
             Record::PauseConfirmed(since) => return Ok(files.confirm_pause(since).is_ok()),
             Record::Resolution { resolution, is_new_skip, ends_pause } => {

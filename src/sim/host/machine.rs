@@ -19,6 +19,7 @@ use crate::campaigns::skipping::Poison;
 use crate::faults::identities::identity_link;
 use crate::faults::members::configured;
 use crate::features::Feature;
+use crate::operator::keys::RotationHandler;
 use crate::workload::ledger::Ledger;
 use crate::workload::service::SimService;
 use crate::world::keyed::{Witness, guard};
@@ -29,7 +30,6 @@ use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::identities::ChangeRecord;
 use quorate_base::frame::levels::BACKUP_MARKERS;
-use quorate_base::frame::names::NameChange;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::calls::CallChannels;
@@ -46,6 +46,7 @@ use quorate_control::disk::DiskSettings;
 use quorate_control::election::CoreStatus;
 use quorate_control::forced_recovery::online::Request;
 use quorate_control::forced_recovery::overwrite::Modes;
+use quorate_control::message::VoterStatus;
 use quorate_control::monitor::clock::ClockGuard;
 use quorate_control::output::Restart;
 use quorate_control::repair::Repairs;
@@ -68,7 +69,7 @@ use quorate_machine::session::{Locations, State};
 use quorate_node::parts::{Connections, Parts, RecoveredLog, ReplayedState};
 use quorate_node::replay::{OutputSetup, Recovery, RecoveryStart, Replay, recover, replay};
 use quorate_node::settings::{NodeMember, NodeSettings, Seeds};
-use quorate_replica::clients::names::NameLink;
+use quorate_replica::clients::names::{NameChannels, NameLink};
 use quorate_replica::maintenance::recorder::{Recorder, Records};
 use quorate_replica::maintenance::skip_files::{SkipFiles, Unapplied};
 use quorate_replica::maintenance::skip_startup::ReplayFailure;
@@ -135,7 +136,7 @@ pub(crate) struct Process {
     pub(crate) skipped: Arc<Mutex<Skipped>>,
     /// `None` in runs with neither identities nor an operator for names.
     pub(crate) identity_changes: Option<Sender<(ChangeRecord, Who)>>,
-    pub(crate) name_changes: Option<Sender<(NameChange, Who)>>,
+    pub(crate) names: Option<NameChannels>,
     pub(crate) ask_version_at: Nanos,
     pub(crate) recorder: Option<Recorder<MemoryDisk>>,
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
@@ -178,6 +179,8 @@ pub(crate) struct Process {
     pub(crate) guard: Authenticator,
     /// Audits the datagrams that `guard` accepts.
     pub(crate) witness: Witness,
+    /// `None` in runs without a key rotation.
+    pub(crate) rotation: Option<RotationHandler>,
 }
 
 /// The progress of a clean stop.
@@ -291,6 +294,8 @@ pub(crate) struct Machine {
     pub(crate) abandons: bool,
     /// The modes of a process that is restarting its node.
     pub(crate) modes: Option<Modes>,
+    /// Processes start in the mode in which they never lead.
+    pub(crate) always_follower: bool,
     /// Processes start with the variable of the start-up overwrite set.
     pub(crate) wants_overwrite: bool,
     /// The node has an older release than the log needs, until about this time.
@@ -337,6 +342,7 @@ impl Machine {
             files: SkipFiles(Markers::default()),
             abandons: false,
             modes: None,
+            always_follower: plan.starts_as_always_follower(node),
             wants_overwrite: false,
             old_release_until: None,
             finalizing: Finalizing::default(),
@@ -568,7 +574,8 @@ impl Machine {
         let (recorder, checkpoints) =
             self.records(plan).map(|records| Recorder::new(self.disk.clone(), records)).unzip();
         let (names, name_channels) = plan.uses(Feature::NameChanges).then(NameLink::new).unzip();
-        let (identity_changes, identities) = identity_link(plan, names).unzip();
+        let (rotation, census) = plan.uses(Feature::KeyRotation).then(RotationHandler::new).unzip();
+        let (identity_changes, identities) = identity_link(plan, names, census).unzip();
         let connections = Connections {
             shared: Arc::clone(&shared),
             wakers: CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() },
@@ -587,15 +594,22 @@ impl Machine {
             core.set_query_runner(crate::faults::slow_commands::run_query);
         }
         let modes = self.start_modes(plan, control.settings.election.promised);
-        let (controller, control_link) = control.start(boot_time, modes);
+        let is_stateless = control.settings.election.standing == VoterStatus::Stateless;
+        let (mut controller, control_link) = control.start(boot_time, modes);
+        // With a new disk, a sole founder cannot know whether its cluster has grown.
+        if is_stateless && plan.nodes == 1 {
+            controller.listen_for_leader();
+        }
         let node_ids = || (0..plan.nodes as u16).map(NodeId);
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
+        let mut guard = guard(plan, self.life);
+        guard.set_keys((*self.port.borrow().keys()).clone());
         Ok(Process {
             controller,
             cycle_at: boot_time,
             unapplied,
             identity_changes,
-            name_changes: name_channels.map(|channels| channels.changes),
+            names: name_channels,
             ask_version_at: Nanos(0),
             recorder,
             locations: core.state().locations().clone(),
@@ -625,8 +639,9 @@ impl Machine {
             operator,
             event_seen: 0,
             output,
-            guard: guard(plan, self.life),
+            guard,
             witness: Witness::default(),
+            rotation,
         })
     }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::rc::Rc;
 
 use quorate_base::frame::levels::NEWEST_LEVEL;
-use quorate_base::generations::{RestoredPoint, Wait};
+use quorate_base::generations::{Discarded, RestoredPoint, Wait};
 use quorate_base::types::Leadership;
 use quorate_node::settings::LevelMarkers;
 use quorate_replica::maintenance::skip_files::TextFiles;
@@ -20,6 +20,7 @@ pub(crate) struct Markers {
     files: Rc<RefCell<BTreeMap<String, String>>>,
     wait: Rc<Cell<Option<Wait>>>,
     pub(crate) restored: Rc<Cell<Option<RestoredPoint>>>,
+    pub(crate) unreported: Rc<Cell<Option<Discarded>>>,
 }
 
 impl Markers {

@@ -144,7 +144,9 @@ impl World {
                     self.serve_snapshot(node, &request)
                 }
                 // Only a running core can look for a divergence point.
-                CatchUpMessage::Request(CatchUpRequest::Match(_)) => continue,
+                CatchUpMessage::Request(CatchUpRequest::Match(_))
+                | CatchUpMessage::Order { .. }
+                | CatchUpMessage::Said { .. } => continue,
                 CatchUpMessage::Answer(answer) => {
                     machine.lane(local, &CatchUpInput::Answered { from, answer });
                     continue;

@@ -43,6 +43,7 @@ campaigns! {
     quorum_lost_for_good: Some(30_000), 200, "--lose-quorum --short --any-coverage";
     damaged_files_and_clock_steps: Some(40_000), 100, "--host-faults";
     sites: Some(50_000), 30, "--sites";
+    tie_breakers: Some(80_000), 30, "--with tie-breakers --any-coverage";
     streams: Some(60_000), 150, "--streams";
     histories: Some(70_000), 208, "--histories";
     edges: Some(0), 100, "--edges --any-coverage";

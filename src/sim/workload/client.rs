@@ -269,6 +269,11 @@ impl SimClient {
         self.lives += 1;
     }
 
+    /// Replaces the client with a new instance that opens or takes over the session with this name.
+    pub(crate) fn open_name(&mut self, plan: &Plan, name: u64) {
+        self.claim(plan, Handover { entry: Entry::Named(name), again: VecDeque::new() });
+    }
+
     /// Replaces the client with a new program, which has seen no history.
     pub(crate) fn start_afresh(&mut self, plan: &Plan) {
         self.seen = SeenHistory::default();

@@ -6,10 +6,12 @@
 //!   or one from an older process instance than it has already heard.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use zerocopy::FromBytes;
 
 use super::plan::Plan;
+use super::wire::Port;
 use crate::features::Feature;
 use crate::host::machine::GROUP;
 use quorate_stream::auth::authenticator::{Authenticator, ControlMac};
@@ -20,9 +22,9 @@ use quorate_stream::transport::datagram::{DatagramHeader, parse};
 const INSTANCE_DATAGRAMS_LOG2: u32 = 40;
 
 /// Whether a datagram parses, belongs to this group, and has a valid MAC or none.
-pub(crate) fn is_whole(bytes: &[u8]) -> bool {
+pub(crate) fn is_whole(bytes: &[u8], at: &Port) -> bool {
     parse(bytes, GROUP).is_ok_and(|(header, ..)| {
-        header.key_id == 0 || has_valid_mac(&keys(), KeyKind::of(header), header.key_id, bytes)
+        header.key_id == 0 || has_valid_mac(&at.keys(), KeyKind::of(header), header.key_id, bytes)
     })
 }
 
@@ -31,12 +33,19 @@ fn has_valid_mac(keys: &Keyring, kind: KeyKind, id: u8, bytes: &[u8]) -> bool {
     keys.find(kind, id).is_some_and(|key| key.tag(&[signed]).to_le_bytes() == tag)
 }
 
+/// The key file with which every node and client begins.
+pub(crate) fn first_keys() -> Rc<Keyring> {
+    thread_local!(static KEYS: Rc<Keyring> = Rc::new(keys()));
+    KEYS.with(Rc::clone)
+}
+
 fn keys() -> Keyring {
     let mut keys = Keyring::default();
     for (kind, secret) in KeyKind::ALL.into_iter().zip(1..) {
         let added = keys.add(Key::new(kind, 1, [secret; SECRET_BYTES]));
         assert!(added.is_ok(), "one of each kind");
     }
+    keys.identity_mut().add(1, [3; SECRET_BYTES]).expect("the first key");
     keys
 }
 
@@ -49,7 +58,6 @@ pub(crate) fn guard(plan: &Plan, life: u64) -> Authenticator {
 /// Records every datagram that one process accepts, and detects forgeries and replays among them.
 #[derive(Debug, Default)]
 pub(crate) struct Witness {
-    keys: Option<Keyring>,
     believed: BTreeSet<(u16, u64)>,
     lives: BTreeMap<u16, u64>,
     wrong: Option<String>,
@@ -57,13 +65,13 @@ pub(crate) struct Witness {
 
 impl Witness {
     /// Audits an accepted data datagram.
-    pub(crate) fn datagram(&mut self, bytes: &[u8]) {
+    pub(crate) fn datagram(&mut self, bytes: &[u8], keys: Option<&Keyring>) {
         let Ok((header, ..)) = parse(bytes, GROUP) else { return };
         if header.key_id == 0 {
             return;
         }
         let kind = KeyKind::of(header);
-        self.tag(kind, header.key_id, bytes);
+        self.tag(keys, kind, header.key_id, bytes);
         if kind == KeyKind::Group {
             let DatagramHeader { node, counter, .. } = *header;
             self.number(node.get(), counter.get());
@@ -71,9 +79,9 @@ impl Witness {
     }
 
     /// Audits an accepted control datagram.
-    pub(crate) fn control_datagram(&mut self, bytes: &[u8]) {
+    pub(crate) fn control_datagram(&mut self, bytes: &[u8], keys: Option<&Keyring>) {
         let Ok((_, behind)) = ControlMac::ref_from_suffix(bytes) else { return };
-        self.tag(KeyKind::Group, behind.key_id, bytes);
+        self.tag(keys, KeyKind::Group, behind.key_id, bytes);
         self.number(behind.node.get(), behind.counter.get());
     }
 
@@ -82,8 +90,8 @@ impl Witness {
         self.wrong.take()
     }
 
-    fn tag(&mut self, kind: KeyKind, id: u8, bytes: &[u8]) {
-        if !has_valid_mac(self.keys.get_or_insert_with(keys), kind, id, bytes) {
+    fn tag(&mut self, keys: Option<&Keyring>, kind: KeyKind, id: u8, bytes: &[u8]) {
+        if !keys.is_some_and(|keys| has_valid_mac(keys, kind, id, bytes)) {
             self.wrong = Some(format!("{kind:?} key {id} does not vouch for {bytes:02x?}"));
         }
     }

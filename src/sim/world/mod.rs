@@ -3,6 +3,7 @@
 pub(super) mod agenda;
 pub(super) mod coverage;
 pub(super) mod keyed;
+pub(super) mod narrow;
 pub(super) mod odd_network;
 pub(super) mod paths;
 pub(super) mod plan;
@@ -33,10 +34,12 @@ use crate::features::Feature;
 use crate::host::catch_up::CatchUpMessage;
 use crate::host::clock::Clock;
 use crate::host::machine::{GROUP, Machine, Part};
+use crate::operator::Operator;
 use crate::workload::client::SimClient;
 use crate::workload::reader::SimReader;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
+use quorate_control::catch_up::wire::ReadingEnd;
 use quorate_stream::transport::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
 
 /// The most events in one run. Exceeding it is a liveness violation.
@@ -89,6 +92,8 @@ pub(crate) enum Event {
     Control { to: usize, bytes: Rc<[u8]> },
     /// A catch-up message arrives.
     CatchUp { from: usize, to: usize, message: CatchUpMessage },
+    /// A frame arrives on a catch-up connection, at this end of it.
+    Frame { from: usize, to: usize, end: ReadingEnd, bytes: Rc<[u8]> },
     /// Injects a random fault and schedules the next one.
     Drawn(Strike),
     /// Injects a fault that was scheduled in advance, for example by a story or script.
@@ -139,6 +144,7 @@ pub(crate) struct World {
     pub(crate) random: Prng,
     pub(crate) nemesis: Nemesis,
     pub(crate) faults: Faults,
+    pub(crate) operator: Operator,
     pub(crate) machines: Vec<Machine>,
     pub(crate) clients: Vec<SimClient>,
     pub(crate) readers: Vec<SimReader>,
@@ -242,6 +248,7 @@ impl World {
             now: Nanos(0),
             nemesis: Nemesis::new(plan),
             faults: Faults::new(plan),
+            operator: Operator::new(plan),
             random,
             machines,
             clients,
@@ -312,6 +319,9 @@ impl World {
             Event::Arrive { from, to, bytes } => self.arrive(from, to, bytes),
             Event::Control { to, bytes } => self.control_arrives(to, bytes),
             Event::CatchUp { from, to, message } => self.catch_up_arrives(from, to, message),
+            Event::Frame { from, to, end, bytes } => {
+                return self.frame_arrives(from, to, end, &bytes);
+            }
             Event::Drawn(strike) => {
                 self.draw_strike();
                 self.strike(&strike);
@@ -417,9 +427,12 @@ impl World {
             let deliveries =
                 self.paths.draw_deliveries(&mut self.random, &self.plan, (from, to), false);
             for delivery in deliveries.into_iter().flatten() {
+                let queued = self.paths.narrow.queue_datagram(self.now, (from, to), bytes.len());
+                let Some(queued_ns) = queued else { continue };
                 let bytes =
                     if delivery.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };
-                self.schedule(self.now.plus(delivery.after_ns), Event::Arrive { from, to, bytes });
+                let at = self.now.plus(queued_ns + delivery.after_ns);
+                self.schedule(at, Event::Arrive { from, to, bytes });
             }
         }
     }
@@ -458,7 +471,7 @@ impl World {
                 }
                 self.machines[node].port.borrow_mut().arrive(from, Rc::clone(&bytes), &self.plan);
                 if let (Endpoint::Node(from), Some(stamp)) = (from, echo(&bytes))
-                    && is_whole(&bytes)
+                    && is_whole(&bytes, &self.machines[node].port.borrow())
                 {
                     let sent_at = self.machines[node].clock.world(stamp);
                     self.checks.heard(sent_at, node, from);

@@ -1,5 +1,6 @@
 //! The network paths: which are cut, and the loss, delay and duplication on the open ones.
 
+use super::narrow::NarrowLink;
 use super::plan::{MILLION, Plan};
 use super::wire::Endpoint;
 use quorate_base::prng::Prng;
@@ -19,6 +20,7 @@ pub(crate) struct Paths {
     clients: Vec<u32>,
     /// A firewall drops all catch-up traffic, and nothing else. No seed sets it.
     pub(crate) blocks_catch_up: bool,
+    pub(crate) narrow: NarrowLink,
     calm: bool,
 }
 
@@ -37,6 +39,7 @@ impl Paths {
             between: vec![Cuts::default(); plan.nodes * plan.nodes],
             clients: vec![0; (plan.clients + plan.askers) * plan.nodes],
             blocks_catch_up: false,
+            narrow: NarrowLink::new(plan),
             calm: false,
         }
     }

@@ -7,10 +7,11 @@ use std::rc::Rc;
 
 use zerocopy::IntoBytes;
 
-use super::keyed::Witness;
+use super::keyed::{Witness, first_keys};
 use super::plan::Plan;
 use quorate_base::types::NodeId;
 use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::auth::keys::Keyring;
 use quorate_stream::channel::loans::Lent;
 use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
@@ -66,6 +67,8 @@ pub(crate) struct Port {
     pub(crate) overflowed: u64,
     /// Audits the datagrams that the owner accepts.
     pub(crate) witness: Witness,
+    /// The owner's key file, once a rotation has changed it. It outlives a crash.
+    pub(crate) key_file: Option<Rc<Keyring>>,
 }
 
 /// A socket that its owner shares with the simulator.
@@ -84,7 +87,12 @@ impl Port {
 
     /// Resets the socket after its owner has crashed.
     pub(crate) fn clear(&mut self) {
-        *self = Self { overflowed: self.overflowed, ..Self::default() };
+        let key_file = self.key_file.take();
+        *self = Self { overflowed: self.overflowed, key_file, ..Self::default() };
+    }
+
+    pub(crate) fn keys(&self) -> Rc<Keyring> {
+        self.key_file.clone().unwrap_or_else(first_keys)
     }
 }
 
@@ -95,6 +103,8 @@ pub(crate) struct SimNetwork {
     members: Vec<Endpoint>,
     port: SharedPort,
     guard: Authenticator,
+    /// The changed key file that `guard` uses.
+    loaded: Option<Rc<Keyring>>,
     options: Option<PathOptions>,
     /// The last polled datagrams: the sender, and the bytes in `received`, without the MAC.
     batch: Vec<(SocketAddr, core::ops::Range<usize>)>,
@@ -114,10 +124,20 @@ impl SimNetwork {
             members,
             port,
             guard,
+            loaded: None,
             options,
             batch: Vec::new(),
             received: Vec::new(),
             joined: Vec::new(),
+        }
+    }
+
+    fn reload_keys(&mut self) {
+        if let Some(file) = &self.port.borrow().key_file
+            && self.loaded.as_ref().is_none_or(|loaded| !Rc::ptr_eq(loaded, file))
+        {
+            self.guard.set_keys((**file).clone());
+            self.loaded = Some(Rc::clone(file));
         }
     }
 }
@@ -137,6 +157,7 @@ impl Network for SimNetwork {
         if self.received.len() > 2 * DATAGRAM_BYTES {
             return None;
         }
+        self.reload_keys();
         let mut port = self.port.borrow_mut();
         self.batch.clear();
         while self.batch.len() < BATCH_MAX
@@ -144,7 +165,7 @@ impl Network for SimNetwork {
         {
             port.inbox_bytes -= bytes.len();
             if let Some(length) = self.guard.admit(&bytes, |_| false) {
-                port.witness.datagram(&bytes);
+                port.witness.datagram(&bytes, self.guard.keys());
                 let start = self.received.len();
                 self.received.extend_from_slice(&bytes[..length]);
                 self.batch.push((from, start..start + length));
@@ -173,6 +194,7 @@ impl Network for SimNetwork {
         prefix: &[u8],
         bytes: &[u8],
     ) {
+        self.reload_keys();
         let spared = self.options.map_or(0, |_| DATAGRAM_BYTES.saturating_sub(datagram_bytes));
         let room = self.body_bytes(prefix.len()) - spared;
         let count = bytes.len().div_ceil(room).max(1);

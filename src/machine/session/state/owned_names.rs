@@ -14,6 +14,7 @@ use quorate_base::frame::identities::Change;
 use quorate_base::frame::levels::Capability;
 use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::frame::output::IdentityName;
+use quorate_base::mutants::Mutant;
 use quorate_base::types::SessionId;
 
 impl<S: Service> State<S> {
@@ -31,6 +32,7 @@ impl<S: Service> State<S> {
     ) -> Option<NameRefusal> {
         let Some(Name { owner, .. }) = self.names.get(nonce) else {
             let is_suspended = is_named && self.names.owners().has_suspended(credential?.0);
+            let is_suspended = is_suspended && !self.mutants.has(Mutant::IgnoreSuspension);
             return is_suspended.then_some(NameRefusal::Suspended);
         };
         (owner != NameOwner::Unknown && owner.credential() != credential)

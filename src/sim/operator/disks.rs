@@ -1,0 +1,115 @@
+//! The leader's disk stalls or runs low on space: several times during the faults, and once after them.
+//!
+//! # Invariants
+//!
+//! * `bad_disk`: a leader whose disk is low on space, or whose commits wait for a stalled disk, gives
+//!   way if a healthy voter may lead.
+
+use core::sync::atomic::Ordering::Acquire;
+
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::features::Feature;
+use crate::host::machine::{LOW_BYTES, Machine, Part};
+use crate::world::World;
+use quorate_base::link::DurabilityLevel;
+use quorate_base::types::Nanos;
+
+/// The mean number of bad disks during the faults.
+const FAULTS: u64 = 3;
+const FAULT_NS_MAX: u64 = 2 * Nanos::SECOND;
+/// The time in which the leader must have noticed its disk and given way.
+const GIVE_WAY_NS: u64 = 5 * Nanos::SECOND;
+
+#[derive(Default)]
+pub(super) struct BadDisks {
+    strike_at: Nanos,
+    /// The node that is low on space during the faults, and until when.
+    low: Option<(usize, Nanos)>,
+    trial: Option<Trial>,
+}
+
+/// The bad disk after the faults.
+#[derive(Clone, Copy)]
+struct Trial {
+    leader: usize,
+    stalls: bool,
+}
+
+impl Machine {
+    /// Leaves a full disk as it is.
+    fn set_low_on_space(&self, is_low: bool) {
+        if !self.disk.is_full() {
+            self.disk.set_space(is_low.then_some(LOW_BYTES / 2));
+        }
+    }
+}
+
+impl World {
+    pub(super) fn spoil_disk(&mut self, node: usize) {
+        if !self.plan.uses(Feature::BadDisks) || self.phase != Phase::Chaos {
+            return;
+        }
+        if let Some((low, _)) = self.operator.disks.low.take_if(|(_, until)| self.now >= *until) {
+            self.machines[low].set_low_on_space(false);
+        }
+        let disks = &self.operator.disks;
+        if self.now < disks.strike_at || disks.low.is_some() || !self.is_open_leader(node) {
+            return;
+        }
+        let operator = &mut self.operator;
+        let until = self.now.plus(operator.random.below(FAULT_NS_MAX / self.plan.pace));
+        operator.disks.strike_at = operator.next_turn(until, &self.plan, FAULTS);
+        self.trace.line(self.now, || format!("node {node}: a bad disk until {until}"));
+        if operator.random.below(2) == 0 {
+            self.machines[node].disk_stalls_until = until;
+        } else {
+            operator.disks.low = Some((node, until));
+            self.machines[node].set_low_on_space(true);
+        }
+    }
+
+    pub(super) fn try_bad_disk(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        let Some(Trial { leader, stalls }) = self.operator.disks.trial else {
+            self.operator.disks.trial = self.begin_disk_trial();
+            return Ok(self.operator.disks.trial.is_none());
+        };
+        let has_given_way = self.leader() != Some(leader);
+        if !has_given_way && waited_ns < GIVE_WAY_NS {
+            // A stall that ended far ahead would outlast the chore, because threads sleep until then.
+            if stalls {
+                self.machines[leader].disk_stalls_until = self.now.plus(100 * Nanos::MILLISECOND);
+            }
+            return Ok(false);
+        }
+        let is_excused = stalls && !self.has_unsynced_entries(leader);
+        self.machines[leader].set_low_on_space(false);
+        self.coverage.hit("bad-disk-left", has_given_way.into());
+        let what = format!("node {leader} still leads, and its disk stalls: {stalls}");
+        self.keep_waiting(!has_given_way && !is_excused, "bad_disk", &what).map(|_| true)
+    }
+
+    fn begin_disk_trial(&mut self) -> Option<Trial> {
+        let leader = self.leader().filter(|_| self.plan.uses(Feature::BadDisks))?;
+        let voters = self.voters();
+        let may_lead = |node: usize| voters.may_lead(node) && !self.machines[node].always_follower;
+        (0..self.plan.nodes).find(|node| *node != leader && may_lead(*node))?;
+        let waits = self.process(leader).core.observe().durability.leader == DurabilityLevel::Disk;
+        let stalls = waits && self.operator.random.below(2) == 0;
+        self.trace.line(self.now, || format!("node {leader}: a bad disk, which stalls: {stalls}"));
+        if stalls {
+            self.machines[leader].disk_stalls_until = self.now.plus(100 * Nanos::MILLISECOND);
+            self.allow_commands(5);
+        } else {
+            self.machines[leader].set_low_on_space(true);
+            self.wake_soon(leader, Part::Keeper);
+        }
+        Some(Trial { leader, stalls })
+    }
+
+    /// A stall shows only while a write waits.
+    fn has_unsynced_entries(&mut self, node: usize) -> bool {
+        let words = self.process(node).shared.words();
+        words.durable.load(Acquire) < words.verified.load(Acquire)
+    }
+}

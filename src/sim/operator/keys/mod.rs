@@ -1,0 +1,283 @@
+//! Rotates the keys during the faults. The operator sometimes starts two rotations at once, starts
+//! again or aborts, and sometimes puts a node's first key file back. `handler.rs` has the nodes' part.
+//!
+//! # Invariants
+//!
+//! `key_rotation`:
+//!
+//! * Every member accepts the keys with which any member or client signs, and every client accepts
+//!   the members' client keys.
+//! * No node switches to the new client key before the operator has finished the rotation.
+//! * A census counts every session whose client lacks the new key.
+//! * A key file names every removed member that holds its new keys.
+//! * After the faults, all members have one group key and one client key, and those are the same.
+
+mod handler;
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+pub(crate) use self::handler::RotationHandler;
+use self::handler::removed;
+use crate::check::Violation;
+use crate::faults::nemesis::{AGREE_NS, Phase};
+use crate::features::Feature;
+use crate::host::machine::Part;
+use crate::world::World;
+use crate::world::keyed::first_keys;
+use crate::world::wire::SharedPort;
+use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Sequence};
+use quorate_replica::clients::key_census::Census;
+use quorate_stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate_stream::auth::rotation::{self, Progress, Secrets};
+
+/// The mean number of the operator's steps during the faults.
+const STEPS: u64 = 60;
+const ROTATIONS_MAX: u64 = 4;
+
+#[derive(Default)]
+pub(crate) struct Rotations {
+    step_at: Nanos,
+    begun: u64,
+    /// The id of the new group key of the rotation that the operator has finished.
+    finished: Option<u8>,
+    /// The new client keys with which some client has signed.
+    delivered: BTreeSet<u8>,
+    /// The node that has been given an old key file, until it has replaced that.
+    outdated: Option<usize>,
+    /// Bit mask of the nodes whose removal was requested. A rotation need not wait for those.
+    pub(crate) leaving: u32,
+}
+
+fn draw_secret(random: &mut Prng) -> [u8; SECRET_BYTES] {
+    core::array::from_fn(|_| random.next_u64() as u8)
+}
+
+fn accepts(keys: &Keyring, key: Option<&Key>) -> bool {
+    key.and_then(|key| Some((keys.find(key.kind, key.id)?, key)))
+        .is_some_and(|(known, key)| known.secret() == key.secret())
+}
+
+fn broken<T>(text: String) -> Result<T, Violation> {
+    Err(Violation::new("key_rotation", text))
+}
+
+impl World {
+    fn key_file(&self, node: usize) -> Rc<Keyring> {
+        self.machines[node].port.borrow().keys()
+    }
+
+    /// Writes a node's key file and puts it into use. A step that a full disk prevents is repeated.
+    fn store_keys(&mut self, node: usize, keys: Option<Keyring>) -> Result<(), Violation> {
+        let Some(keys) = keys.filter(|_| !self.machines[node].is_failing()) else { return Ok(()) };
+        let keys = Keyring::parse(&keys.text(&KeyKind::ALL)).expect("a key file can be read");
+        self.trace.line(self.now, || format!("node {node}: its keys are {}", Progress::of(&keys)));
+        if let Some(own) = keys.rotation().filter(|it| it.phase == rotation::Phase::Finishing)
+            && self.operator.keys.finished != Some(own.group)
+        {
+            return broken(format!("node {node} finishes {own} by itself"));
+        }
+        self.process(node).guard.set_keys(keys.clone());
+        self.machines[node].port.borrow_mut().key_file = Some(Rc::new(keys));
+        self.wake_soon(node, Part::Core);
+        self.wake_soon(node, Part::Control);
+        self.check_keys_are_accepted()
+    }
+
+    fn client_ports(&self) -> impl Iterator<Item = &SharedPort> {
+        self.clients.iter().map(|it| &it.port).chain(self.readers.iter().map(|it| &it.port))
+    }
+
+    fn check_keys_are_accepted(&self) -> Result<(), Violation> {
+        let Rotations { leaving, outdated, .. } = self.operator.keys;
+        let stays = |node: &usize| leaving >> node & 1 == 0 && outdated != Some(*node);
+        for node in (0..self.plan.nodes).filter(stays) {
+            let own = self.key_file(node);
+            for other in (0..self.plan.nodes).filter(stays) {
+                if !KeyKind::ALL
+                    .iter()
+                    .all(|kind| accepts(&self.key_file(other), own.signer(*kind)))
+                {
+                    return broken(format!("node {other} lacks a key that node {node} signs with"));
+                }
+            }
+            for (client, port) in self.client_ports().enumerate() {
+                let theirs = port.borrow().keys();
+                if !accepts(&own, theirs.signer(KeyKind::Client))
+                    || !accepts(&theirs, own.signer(KeyKind::Client))
+                {
+                    return broken(format!("node {node} and client {client} have other keys"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks a census that the core of `node` was asked for after it had applied `since`.
+    fn check_census(
+        &mut self,
+        node: usize,
+        census: &Census,
+        since: Sequence,
+    ) -> Result<(), Violation> {
+        self.coverage.hit("key-census", 1);
+        let sessions = self.process(node).core.state().sessions();
+        let older = sessions.iter().filter(|session| session.id.0 <= since.0).count();
+        // A gateway counts once for all sessions that it carries.
+        let has_gateway = (0..self.plan.clients).any(|client| self.plan.has_gateway(client));
+        let older = if has_gateway { older.min(1) } else { older };
+        // An abort returns to a key that the clients have.
+        let is_new = !self.operator.keys.delivered.contains(&census.key)
+            && !self.key_file(node).custody().is_abort;
+        if is_new && census.found + census.unconnected < older {
+            return broken(format!(
+                "{older} sessions lack the key, and node {node} has {census:?}"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(super) fn rotate_keys(&mut self, node: usize) -> Result<(), Violation> {
+        if !self.plan.uses(Feature::KeyRotation) {
+            return Ok(());
+        }
+        self.drive_rotation(node)?;
+        if self.now < self.operator.keys.step_at || !self.is_open_leader(node) {
+            return Ok(());
+        }
+        let operator = &mut self.operator;
+        let is_chaos = self.phase == Phase::Chaos;
+        operator.keys.step_at =
+            if is_chaos { operator.next_turn(self.now, &self.plan, STEPS) } else { self.now };
+        let Some(members) = self.survey(node) else { return Ok(()) };
+        self.operator.keys.outdated = None;
+        match self.key_file(node).rotation() {
+            None if is_chaos => self.begin_rotation(&members),
+            Some(own) if own.phase == rotation::Phase::Waiting => self.conclude_rotation(node, own),
+            _ => Ok(()),
+        }
+    }
+
+    /// The members, if all of them run and report the same keys and removals as `leader`.
+    fn survey(&self, leader: usize) -> Option<Vec<usize>> {
+        let report = |node: usize| {
+            let controller = &self.machines[node].process.as_ref()?.controller;
+            let report = (Progress::of(&self.key_file(node)), removed(controller));
+            (controller.levels().in_use() >= LEVEL_6).then_some(report)
+        };
+        let own = report(leader)?;
+        let list = self.machines[leader].process.as_ref()?.controller.members().list();
+        let members: Vec<_> = list.members().map(|it| usize::from(it.node().0)).collect();
+        members.iter().all(|node| report(*node) == Some(own)).then_some(members)
+    }
+
+    fn draw_secrets(&mut self, with_identity: bool) -> Secrets {
+        let random = &mut self.operator.random;
+        let [group, client, identity] = [(); 3].map(|()| draw_secret(random));
+        Secrets { group, client, identity: with_identity.then_some(identity) }
+    }
+
+    fn begin_rotation(&mut self, members: &[usize]) -> Result<(), Violation> {
+        let random = &mut self.operator.random;
+        let [first, second] =
+            [(); 2].map(|()| members[random.below(members.len() as u64) as usize]);
+        let draw = random.below(6);
+        // The node must reach a member with the current keys, even if only a majority is connected.
+        let has_peer = self.voters().count() > 2 && !self.plan.members_change;
+        if draw == 0 && self.operator.keys.begun > 0 && has_peer {
+            self.trace.line(self.now, || format!("node {first}: gets its first key file back"));
+            self.operator.keys.outdated = Some(first);
+            return self.store_keys(first, Some((*first_keys()).clone()));
+        }
+        if self.operator.keys.begun >= ROTATIONS_MAX {
+            return Ok(());
+        }
+        self.operator.keys.begun += 1;
+        for node in if draw < 3 { vec![first, second] } else { vec![first] } {
+            let secrets = self.draw_secrets(draw.is_multiple_of(2));
+            let removed = removed(&self.process(node).controller);
+            match rotation::begin(&self.key_file(node), &secrets, removed) {
+                Ok(keys) => self.store_keys(node, keys)?,
+                Err(obstacle) => return broken(format!("node {node} does not begin: {obstacle}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the next step of a rotation in which every member waits for the operator.
+    fn conclude_rotation(&mut self, node: usize, own: rotation::Rotation) -> Result<(), Violation> {
+        let keys = self.key_file(node);
+        let removed = removed(&self.process(node).controller);
+        let holders = keys.custody().holders(removed);
+        let is_abort = keys.custody().is_abort;
+        let holds = |id: &u16| {
+            accepts(&self.key_file(usize::from(*id)), keys.find(KeyKind::Client, own.client))
+        };
+        if let Some(id) = removed.without(holders).ids().into_iter().find(holds) {
+            return broken(format!(
+                "the removed node {id} has the new keys, unknown to node {node}"
+            ));
+        }
+        let is_exposed = !holders.is_empty() && !is_abort;
+        let may_hesitate = self.phase == Phase::Chaos && self.operator.keys.begun < ROTATIONS_MAX;
+        let draw = if may_hesitate { self.operator.random.below(12) } else { u64::MAX };
+        if is_exposed || draw < 2 {
+            self.operator.keys.begun += 1;
+            let secrets = self.draw_secrets(own.identity.is_some());
+            // A key file without room for more keys can still abort.
+            let again = rotation::again(&keys, own.group.into(), &secrets, removed);
+            if let Some(keys) = again.ok().filter(|_| draw != 0) {
+                self.coverage.hit("rotation-restarted", 1);
+                return self.store_keys(node, keys);
+            }
+            self.coverage.hit("rotation-aborted", 1);
+            return match rotation::abort(&keys, own.group.into(), secrets.group) {
+                Ok(keys) => self.store_keys(node, keys),
+                Err(obstacle) => broken(format!("node {node} does not abort: {obstacle}")),
+            };
+        }
+        if self.deliver_client_keys(&keys) {
+            return self.check_keys_are_accepted();
+        }
+        self.coverage.hit("rotation-finished", 1);
+        self.operator.keys.finished = Some(own.group);
+        match rotation::finish(&keys, own.client.into()) {
+            Ok(keys) => self.store_keys(node, keys),
+            Err(obstacle) => broken(format!("node {node} does not finish: {obstacle}")),
+        }
+    }
+
+    /// Gives the new key file to some of the clients that lack it. Returns false if all have it.
+    fn deliver_client_keys(&mut self, keys: &Keyring) -> bool {
+        let text = keys.client_text();
+        let file = Rc::new(Keyring::parse(&text).expect("a key file can be read"));
+        let signer = |keys: &Keyring| keys.signer(KeyKind::Client).map(|key| key.id);
+        let ports = self.client_ports().cloned();
+        let lacking: Vec<_> =
+            ports.filter(|it| signer(&it.borrow().keys()) != signer(&file)).collect();
+        self.operator.keys.delivered.extend(signer(&file));
+        for port in lacking.iter().take(lacking.len().div_ceil(2)) {
+            port.borrow_mut().key_file = Some(Rc::clone(&file));
+        }
+        !lacking.is_empty()
+    }
+
+    pub(super) fn await_rotation(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        if !self.plan.uses(Feature::KeyRotation) {
+            return Ok(true);
+        }
+        let files = (0..self.plan.nodes).filter(|it| self.belongs(*it)).map(|it| self.key_file(it));
+        let files: Vec<_> = files.collect();
+        let is_done = |keys: &Rc<Keyring>| {
+            let is_same = |kind| keys.of(kind).count() == 1 && accepts(keys, files[0].signer(kind));
+            keys.rotation().is_none() && KeyKind::ALL.into_iter().all(is_same)
+        };
+        if files.iter().all(is_done) {
+            return Ok(true);
+        }
+        let states: Vec<_> = files.iter().map(|keys| Progress::of(keys).to_string()).collect();
+        self.keep_waiting(waited_ns > AGREE_NS, "key_rotation", &format!("the keys are {states:?}"))
+    }
+}

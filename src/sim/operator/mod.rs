@@ -1,0 +1,190 @@
+//! An operator who does what the manual offers, through the production decision code.
+//!
+//! Each duty has two parts. During the faults the operator acts at random times, and the safety
+//! checkers watch. Once the faults have ended, the operator works through *chores*, one after the other.
+//! A chore waits for the result that the manual promises, and reports a violation after its deadline.
+
+mod discards;
+mod disks;
+mod held_names;
+pub(crate) mod keys;
+mod narrow_link;
+mod settings;
+mod take_over;
+mod tie_breakers;
+
+use crate::check::Violation;
+use crate::faults::nemesis::{AGREE_NS, Phase};
+use crate::features::Feature;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::generations::Discarded;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_replica::RoleState;
+
+/// The features that have chores.
+const DUTIES: [Feature; 5] = [
+    Feature::Failback,
+    Feature::BadDisks,
+    Feature::TieBreakers,
+    Feature::KeyRotation,
+    Feature::NarrowLink,
+];
+
+/// Gets the time for which it has waited, ns. Returns whether it is done.
+type Chore = fn(&mut World, u64) -> Result<bool, Violation>;
+
+/// The failback comes last, because the other chores move the leadership.
+const AFTER_THE_FAULTS: &[Chore] = &[
+    World::await_rotation,
+    World::await_steady_cluster,
+    World::await_tie_breaker,
+    World::silence_tie_breaker,
+    World::await_tie_breaker,
+    World::await_steady_cluster,
+    World::try_narrow_link,
+    World::await_steady_cluster,
+    World::try_bad_disk,
+    World::await_failback,
+    World::begin_convergence,
+];
+
+pub(crate) struct Operator {
+    random: Prng,
+    /// The chores that are left, and when the first of them began.
+    chores: &'static [Chore],
+    chore_since: Nanos,
+    has_done_chores: bool,
+    settings: settings::Settings,
+    disks: disks::BadDisks,
+    tie_breakers: tie_breakers::TieBreakers,
+    pub(crate) keys: keys::Rotations,
+    names: held_names::HeldNames,
+    shown_discards: Vec<(NodeId, Discarded)>,
+    link: Option<narrow_link::Trial>,
+    take_over: take_over::TakeOver,
+}
+
+impl Operator {
+    pub(crate) fn new(plan: &Plan) -> Self {
+        Self {
+            random: plan.random("operator"),
+            chores: &[],
+            chore_since: Nanos(0),
+            has_done_chores: false,
+            settings: settings::Settings::default(),
+            disks: disks::BadDisks::default(),
+            tie_breakers: tie_breakers::TieBreakers::default(),
+            keys: keys::Rotations::default(),
+            names: held_names::HeldNames::default(),
+            shown_discards: Vec::new(),
+            link: None,
+            take_over: take_over::TakeOver::default(),
+        }
+    }
+
+    /// The time of the next of about `count` actions that are spread over the faults.
+    fn next_turn(&mut self, now: Nanos, plan: &Plan, count: u64) -> Nanos {
+        now.plus(self.random.below(2 * plan.chaos_ns / count + 1))
+    }
+}
+
+impl World {
+    /// Acts at `node`, within a cycle of its control thread.
+    pub(crate) fn do_duties(&mut self, node: usize) -> Result<(), Violation> {
+        self.change_settings(node);
+        self.spoil_disk(node);
+        self.release_names(node);
+        self.watch_always_follower(node)?;
+        self.rotate_keys(node)
+    }
+
+    /// Begins the chores on a healed network, and the convergence after them.
+    pub(crate) fn finish_duties(&mut self) -> Result<(), Violation> {
+        let is_repeated = core::mem::replace(&mut self.operator.has_done_chores, true);
+        if is_repeated || !DUTIES.iter().any(|duty| self.plan.uses(*duty)) {
+            return self.begin_convergence(0).map(drop);
+        }
+        self.begin_chores(AFTER_THE_FAULTS)
+    }
+
+    fn begin_chores(&mut self, chores: &'static [Chore]) -> Result<(), Violation> {
+        self.operator.chores = chores;
+        self.operator.chore_since = self.now;
+        self.enter(Phase::Operating)
+    }
+
+    /// Runs the chores until one has to wait. The last one begins another phase.
+    pub(crate) fn see_chores(&mut self) -> Result<(), Violation> {
+        if self.is_hopeless() {
+            self.stop_as_it_must();
+            return Ok(());
+        }
+        self.discard_stranded_logs();
+        // A start-up repair has no deadline.
+        if self.machines.iter().any(|machine| machine.repairing.is_some()) {
+            self.operator.chore_since = self.now;
+        }
+        let mut chores = self.operator.chores;
+        while let Some((chore, rest)) = chores.split_first() {
+            self.operator.chores = chores;
+            if !chore(self, self.now.since(self.operator.chore_since))? {
+                return self.look_again(Nanos(u64::MAX), Phase::Operating);
+            }
+            self.operator.chore_since = self.now;
+            chores = rest;
+        }
+        Ok(())
+    }
+
+    fn begin_convergence(&mut self, _waited_ns: u64) -> Result<bool, Violation> {
+        self.enter(Phase::Whole { until: self.now.plus(AGREE_NS) }).map(|()| true)
+    }
+
+    /// The result of a chore that is not done: it goes on waiting, unless it `is_late`.
+    fn keep_waiting(
+        &self,
+        is_late: bool,
+        checker: &'static str,
+        what: &str,
+    ) -> Result<bool, Violation> {
+        if is_late {
+            return Err(Violation::new(checker, format!("{what}: {}", self.describe())));
+        }
+        Ok(false)
+    }
+
+    fn is_open_leader(&self, node: usize) -> bool {
+        let process = self.machines[node].process.as_ref();
+        process.is_some_and(|it| {
+            matches!(it.core.observe().doing, RoleState::Leads { open: true, quorum: true })
+        })
+    }
+
+    /// The leader, if it serves and every other member follows it.
+    fn steady_leader(&self) -> Option<usize> {
+        let leader = self.leader().filter(|node| self.is_open_leader(*node))?;
+        let voters = self.voters();
+        let follows = |node: usize| {
+            self.machines[node].process.as_ref().is_some_and(|process| {
+                let seen = process.core.observe();
+                seen.doing == RoleState::Follows { matched: true }
+                    && !(seen.provisional && voters.has(node))
+            })
+        };
+        let mut others = (0..self.plan.nodes).filter(|node| *node != leader && self.belongs(*node));
+        (others.all(follows) && self.sites_are_settled()).then_some(leader)
+    }
+
+    fn await_steady_cluster(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        if self.steady_leader().is_some() {
+            return Ok(true);
+        }
+        self.keep_waiting(waited_ns > AGREE_NS, "liveness", "a member does not follow")
+    }
+
+    fn allow_commands(&mut self, count: u64) {
+        self.clients.iter_mut().for_each(|client| client.allow(count));
+    }
+}

@@ -1,0 +1,130 @@
+//! Some nodes run in the mode in which they never lead (`DELTACONTROL_ALWAYS_SLAVE`). During the
+//! faults the operator restarts one of them without it. Afterwards the tie-breaker falls silent.
+//!
+//! # Invariants
+//!
+//! * `never_leads`: a node in that mode is never the leader.
+//! * `tie_breaker`: after the faults, exactly one such node votes beside an even number of main voters,
+//!   and none beside an odd number. In a cluster from an older release, the main voters are a majority.
+//! * `tie_breaker`: a silent tie-breaker loses its vote.
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use crate::check::Violation;
+use crate::faults::nemesis::{AGREE_NS, Phase};
+use crate::faults::{Fault, Strike};
+use crate::features::Feature;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::frame::levels::Capability;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::types::Nanos;
+
+/// The time in which a silent tie-breaker must have lost its vote.
+const SILENCE_NS: u64 = 15 * Nanos::SECOND;
+
+#[derive(Default)]
+pub(super) struct TieBreakers {
+    /// When one node leaves the mode. It is drawn when the first one starts.
+    leave_at: Option<Nanos>,
+    silent: Option<usize>,
+}
+
+impl Plan {
+    /// Whether `node` is in the mode at its first start. The first node that may lead is not.
+    pub(crate) fn starts_as_always_follower(&self, node: usize) -> bool {
+        let main = (0..self.nodes).find(|node| self.is_electable(*node));
+        let last = self.voters().filter(|node| Some(*node) != main).last();
+        let is_drawn = self.chance(&format!("always-follower-{node}"), 33);
+        self.uses(Feature::TieBreakers) && Some(node) != main && (Some(node) == last || is_drawn)
+    }
+}
+
+impl World {
+    pub(super) fn watch_always_follower(&mut self, node: usize) -> Result<(), Violation> {
+        if !self.machines[node].always_follower {
+            return Ok(());
+        }
+        if self.process(node).controller.election().leads() {
+            let text = format!("node {node} leads, although it is always a follower");
+            return Err(Violation::new("never_leads", text));
+        }
+        let operator = &mut self.operator;
+        // In half of the runs, that time is after the faults.
+        let draw = || Nanos(operator.random.below(2 * self.plan.chaos_ns));
+        let leave_at = operator.tie_breakers.leave_at.get_or_insert_with(draw);
+        let is_stopping =
+            self.machines[node].process.as_ref().is_some_and(|it| it.restart.is_some());
+        if self.phase == Phase::Chaos && self.now >= *leave_at && !is_stopping {
+            *leave_at = Nanos(u64::MAX);
+            self.trace.line(self.now, || format!("node {node}: may lead from now on"));
+            self.machines[node].always_follower = false;
+            self.stop(node);
+        }
+        Ok(())
+    }
+
+    fn is_always_follower(&self, member: &ListedMember) -> bool {
+        self.machines[usize::from(member.node().0)].always_follower
+    }
+
+    /// Whether the votes in the leader's list are as the manual says.
+    fn has_right_votes(&self, leader: usize) -> bool {
+        let process = self.machines[leader].process.as_ref().expect("it leads");
+        let list = process.controller.members().list();
+        let voters = || list.members().filter(|it| it.is_voter());
+        let followers = voters().filter(|it| self.is_always_follower(it)).count();
+        let mains = voters().count() - followers;
+        if !Capability::TieBreakers.is_enabled_at(process.controller.levels().in_use()) {
+            return true;
+        }
+        if !self.began_with_marks(leader) {
+            return followers < mains;
+        }
+        // An observer that an operator has demoted is no spare.
+        let spares = || list.members().filter(|it| it.solo & ListedMember::SPARE != 0);
+        let has_follower = followers > 0 || spares().next().is_some();
+        followers == usize::from(mains.is_multiple_of(2) && has_follower)
+            && spares().all(|it| self.is_always_follower(it))
+    }
+
+    fn began_with_marks(&self, leader: usize) -> bool {
+        let process = self.machines[leader].process.as_ref().expect("it leads");
+        let level = process.shared.words().founding_level.load(Relaxed);
+        Capability::MarkedTieBreaker.is_enabled_at(level)
+    }
+
+    pub(super) fn await_tie_breaker(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        let is_right = || self.steady_leader().is_some_and(|leader| self.has_right_votes(leader));
+        if !self.plan.uses(Feature::TieBreakers) || is_right() {
+            return Ok(true);
+        }
+        self.keep_waiting(waited_ns > AGREE_NS, "tie_breaker", "the wrong nodes vote")
+    }
+
+    pub(super) fn silence_tie_breaker(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        let voters = self.voters();
+        let Some(node) = self.operator.tie_breakers.silent else {
+            let is_replaced = self.leader().is_some_and(|leader| self.began_with_marks(leader));
+            let votes = |node: &usize| self.machines[*node].always_follower && voters.has(*node);
+            let found = (0..self.plan.nodes).find(votes).filter(|_| is_replaced);
+            let Some(node) = found else { return Ok(true) };
+            self.operator.tie_breakers.silent = Some(node);
+            self.isolate(node);
+            return Ok(false);
+        };
+        if voters.has(node) {
+            let what = format!("node {node} is silent, and still votes");
+            return self.keep_waiting(waited_ns > SILENCE_NS, "tie_breaker", &what);
+        }
+        self.coverage.hit("tie-breaker-demoted", 1);
+        self.paths.heal();
+        Ok(true)
+    }
+
+    pub(super) fn isolate(&mut self, node: usize) {
+        self.trace.line(self.now, || format!("node {node}: is cut off"));
+        let fault = Fault::Isolate;
+        self.cut(&Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 }, true);
+    }
+}
