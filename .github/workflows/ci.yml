@@ -32,6 +32,14 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: .ci/run --all
 
+  simulator-coverage:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
+      - run: tools/coverage/measure.py
+
   oldest-rust:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
