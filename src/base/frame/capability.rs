@@ -151,6 +151,9 @@ capabilities! {
     EdgeReports = 8;
     /// A record of the level at which a new cluster began.
     FoundingLevel = 8;
+
+    /// The kill switch reads a venue's answers by the FIX standard, also on a connection from before the upgrade.
+    StandardAnswers = 9, "fix-protocol.md#the-kill-switch";
 }
 
 impl Capability {

@@ -1,4 +1,4 @@
-//! Explains why `fix cancel` or `fix kill` has not succeeded at a dialled counterparty.
+//! Explains the result of `fix cancel` or `fix kill` at a dialled counterparty.
 
 use quorate_base::text::escape;
 use quorate_runtime::admin::fix_sessions::{Cancels, FixSession};
@@ -16,6 +16,16 @@ pub(super) fn may_still_succeed(session: &FixSession) -> bool {
     })
 }
 
+/// What the counterparty has done, if the command has succeeded.
+pub(super) fn success_text(open: &Cancels) -> &'static str {
+    if open.only_accepted {
+        "accepted a mass cancel. Orders can still trade until it has cancelled each of them, so the \
+         session stays connected while their reports arrive"
+    } else {
+        "confirmed all cancels"
+    }
+}
+
 /// The reasons why orders may be live, each with its remedy.
 pub(super) fn findings(session: &FixSession) -> Vec<String> {
     let name = session.identity;
@@ -24,10 +34,12 @@ pub(super) fn findings(session: &FixSession) -> Vec<String> {
     if let Some(kind) = &open.undeclared_type {
         let kind = escape::quoted(kind);
         findings.push(format!(
-            "The service has cancelled with the message type {kind}, which is treated as an order, so \
-             a suspension drops it. If it only cancels, add it to cancel_types in the gateway file, \
-             reload the gateways, run `fix logout {name}`, and cancel again. To confirm its effect, \
-             the service also needs `fix::Application::open_orders`"
+            "The service's `cancel_orders` has sent the message type {kind}, which may be a cancel. It \
+             is treated as an order, so a suspension drops it. If it only cancels, add it to \
+             cancel_types in the gateway file, reload the gateways, run `fix logout {name}`, and \
+             cancel again. To confirm its effect, the service also needs \
+             `fix::Application::open_orders`. If it cancels nothing, do not declare it, but send it \
+             from another method"
         ));
     }
     if session.unreconciled {

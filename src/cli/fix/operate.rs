@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Args;
-use super::cancels::{failure_text, may_still_succeed};
+use super::cancels::{failure_text, may_still_succeed, success_text};
 use super::list::{POLL_INTERVAL, current, show};
 use crate::failure::{Failure, Outcome, print_line};
 
@@ -179,11 +179,11 @@ fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<Stri
         (Some(_), Ending::NotLoggedOn, Action::Cancel | Action::Kill) => {
             return Err(suspended + &failure_text(session));
         }
-        (Some(_), Ending::Done, Action::Cancel) => {
-            return Ok(format!("{name} has confirmed all cancels"));
+        (Some(open), Ending::Done, Action::Cancel) => {
+            return Ok(format!("{name} has {}", success_text(open)));
         }
-        (Some(_), Ending::Done, Action::Kill) => {
-            return Ok(format!("suspended {name}, which has confirmed all cancels"));
+        (Some(open), Ending::Done, Action::Kill) => {
+            return Ok(format!("suspended {name}, which has {}", success_text(open)));
         }
         _ => {}
     }

@@ -345,10 +345,17 @@ mod tests {
             let common = levels.common_level(&members, |node| node != other || responds);
             (levels.bootstrap_level(&members), common)
         };
-        assert_eq!(decide(&levels, true), (8, 0));
-        for (reported, new, common) in
-            [(2, 0, 0), (3, 3, 3), (4, 4, 4), (5, 5, 4), (6, 6, 4), (7, 7, 4), (8, 8, 4), (9, 8, 4)]
-        {
+        assert_eq!(decide(&levels, true), (9, 0));
+        for (reported, new, common) in [
+            (2, 0, 0),
+            (3, 3, 3),
+            (4, 4, 4),
+            (5, 5, 4),
+            (6, 6, 4),
+            (8, 8, 4),
+            (9, 9, 4),
+            (10, 9, 4),
+        ] {
             levels.record(other, reported, false);
             assert_eq!(decide(&levels, true), (new, common));
             assert_eq!(decide(&levels, false), (new, 0));
@@ -366,19 +373,19 @@ mod tests {
         let earlier = Release { feature_level: 7, service_versions: None, finalizing: true };
         levels.follow_finalizing(earlier);
         assert!(!levels.is_finalizing(), "that is the marker of an earlier upgrade");
-        levels.record(other, 8, false);
+        levels.record(other, 9, false);
         assert_eq!(levels.obstacles(&members, |node| node != other), [Obstacle::Absent(other)]);
         assert_eq!(levels.obstacles(&members, |_| true), []);
 
-        levels.record(other, 8, true);
-        let release = Release { feature_level: 8, service_versions: None, finalizing: true };
+        levels.record(other, 9, true);
+        let release = Release { feature_level: 9, service_versions: None, finalizing: true };
         levels.follow_finalizing(release);
         levels.store_markers(Nanos(0), &mut outputs);
         assert!(matches!(outputs.pop(), Some(Output::Store(Record::Finalizing))));
         assert_eq!(levels.common_level(&members, |_| true), 4, "its own marker is not durable");
         levels.finalizing_marker_stored();
-        assert_eq!(levels.common_level(&members, |_| true), 8);
-        levels.record(other, 8, false);
+        assert_eq!(levels.common_level(&members, |_| true), 9);
+        levels.record(other, 9, false);
         assert_eq!(levels.common_level(&members, |_| true), 4, "the other member was emptied");
     }
 

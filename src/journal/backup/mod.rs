@@ -48,7 +48,9 @@ use super::state::{description, replay_hashes, service_name};
 use super::storage::DurableFile;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::crc::crc32c;
-use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER};
+use quorate_base::frame::levels::{
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+};
 use quorate_base::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
 /// A throttle, called with the size of each piece of I/O. It may sleep, and an error aborts the work.
@@ -65,6 +67,7 @@ const SIDE_FILES: &[&str] = &[
     LEVEL_6_MARKER,
     LEVEL_7_MARKER,
     LEVEL_8_MARKER,
+    LEVEL_9_MARKER,
 ];
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;

@@ -16,6 +16,7 @@ pub mod input;
 pub mod liveness;
 mod logon;
 pub(crate) mod message;
+mod order_news;
 pub(crate) mod outgoing;
 #[doc(hidden)]
 pub mod outlet;
@@ -44,6 +45,7 @@ pub use dictionary::{Dictionary, DictionaryError};
 pub use input::Input;
 pub use logon::{Logon, LogonError};
 pub use message::{Field, Message};
+pub use order_news::OrderNews;
 pub use outgoing::Outgoing;
 pub use record::message_text;
 #[doc(hidden)]

@@ -29,6 +29,20 @@ pub fn is_new_order(kind: &[u8]) -> bool {
     matches!(kind, b"D" | b"E" | b"s" | b"AB")
 }
 
+/// Whether a message of this type may be meant to end orders or quotes. The meaning of a venue's own
+/// type is unknown, so it may.
+pub(super) fn may_cancel(kind: &[u8]) -> bool {
+    match kind {
+        // The cancel requests, the replace requests and quotes, whose quantity may be 0, and the actions
+        // on many orders or on a party.
+        b"F" | b"K" | b"Z" | b"q" | b"u" | b"G" | b"t" | b"AC" | b"S" | b"i" | b"CA" | b"DH"
+        | b"DJ" => true,
+        // The other types of the standard. It leaves those that begin with U to venues.
+        [first] if *first != b'U' => false,
+        _ => !matches!(kind, [b'A'..=b'E', b'A'..=b'Z']),
+    }
+}
+
 /// What has become of a message.
 #[derive(Debug)]
 pub enum Passage {

@@ -223,6 +223,11 @@ impl<'a> Context<'a> {
             *dropped = Some((dropped.map_or(1, |(count, _)| count + 1), why));
         }
     }
+    /// Whether the cluster's feature level has this capability.
+    #[cfg(feature = "fix")]
+    pub(crate) fn has(&self, capability: quorate_base::frame::levels::Capability) -> bool {
+        self.effects.is_some_and(|it| capability.is_enabled_at(it.borrow().outbox.level))
+    }
     /// Changes whenever committed messages may have been lost.
     #[cfg(feature = "fix")]
     pub(crate) fn stream_generation(&self) -> u64 {

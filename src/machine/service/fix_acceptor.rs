@@ -28,6 +28,9 @@ pub trait FixAcceptor {
     /// that still follows earlier rules must not hide a recovery from the operator.
     #[doc(hidden)]
     fn note_earlier_loss(&mut self, _context: &Context<'_>, _party: IdentityName) {}
+    /// Gives each dialled session the rules of feature level 9, and commits the changes.
+    #[doc(hidden)]
+    fn enter_level_9(&mut self, _context: &Context<'_>, _began_at_level_8: bool) {}
     /// Whether the service takes FIX messages under this version of its rules.
     fn accepts_fix(&self, version: u32) -> bool;
     /// Passes each session to `add`, in no particular order. It neither allocates nor changes the state.
@@ -61,6 +64,8 @@ pub struct OpenCancels {
     pub is_counted_by_service: bool,
     /// The venue may have orders that the cluster has lost.
     pub is_unreconciled: bool,
+    /// The venue has accepted a mass cancel, and nothing shows that each order has ended.
+    pub is_only_accepted: bool,
     /// A type that `cancel_orders` has sent, and that is not known as a cancel. Zeros pad it.
     pub undeclared_type: Option<[u8; 8]>,
     /// The first ids, each followed by a zero. The core thread does not allocate.
@@ -80,6 +85,7 @@ impl OpenCancels {
             refused,
             is_counted_by_service: false,
             is_unreconciled: false,
+            is_only_accepted: false,
             undeclared_type: None,
             ids: [0; 256],
         };

@@ -74,7 +74,7 @@ pub struct Outbox {
     /// The highest value that `raised_max` may get on this node.
     room: usize,
     /// The feature level in force.
-    level: u64,
+    pub(super) level: u64,
     /// New events without a key of their own are held.
     is_holding: bool,
     /// How many of `slots` are held.

@@ -52,6 +52,12 @@ pub const LEVEL_8_QUERY: &[u8] =
 /// The answer if so.
 pub const LEVEL_8_ANSWER: &[u8] = b"quorate level 8\n";
 
+/// The same for feature level 9.
+pub const LEVEL_9_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?\xFF\xFF\xFF\xFF\xFF\xFFlevel 9?";
+/// The answer if so.
+pub const LEVEL_9_ANSWER: &[u8] = b"quorate level 9\n";
+
 /// The schema of this build.
 pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     /// The form in which it is recorded.

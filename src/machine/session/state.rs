@@ -39,7 +39,7 @@ use crate::service::schema::{
 };
 use crate::service::schema::{
     LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY, LEVEL_8_ANSWER, LEVEL_8_QUERY,
-    SERVICE_ANSWER, SERVICE_QUERY,
+    LEVEL_9_ANSWER, LEVEL_9_QUERY, SERVICE_ANSWER, SERVICE_QUERY,
 };
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
@@ -54,8 +54,8 @@ use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Change, ChangeRecord, SessionCredential};
 use quorate_base::frame::levels::{
     Capability, IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6,
-    IMAGE_VERSION_AT_LEVEL_7, IMAGE_VERSION_AT_LEVEL_8, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7,
-    LEVEL_8, OUTPUT_LEVEL, switched_level,
+    IMAGE_VERSION_AT_LEVEL_7, IMAGE_VERSION_AT_LEVEL_8, IMAGE_VERSION_AT_LEVEL_9, LEVEL_4, LEVEL_5,
+    LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, OUTPUT_LEVEL, switched_level,
 };
 use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
@@ -93,13 +93,14 @@ const BEFORE_LOCATIONS_BYTES: usize =
 
 /// Reads the start of an image, and returns its version.
 fn read_version(reader: &mut dyn Read) -> io::Result<u32> {
-    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_8)
+    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_9)
 }
 
 /// The feature level that an image version stands for.
 const fn level_of(version: u32) -> u64 {
     match version {
-        IMAGE_VERSION_AT_LEVEL_8.. => LEVEL_8,
+        IMAGE_VERSION_AT_LEVEL_9.. => LEVEL_9,
+        IMAGE_VERSION_AT_LEVEL_8 => LEVEL_8,
         IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
         IMAGE_VERSION_AT_LEVEL_6 => LEVEL_6,
         VERSION.. => LEVEL_5,
@@ -239,7 +240,7 @@ pub struct State<S> {
     effects: RefCell<Effects>,
     output: RefCell<Output>,
     identities: Identities,
-    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_8`]. The state does not record levels 1 and 2.
+    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_9`]. The state does not record levels 1 and 2.
     feature_level: u64,
     /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
     allows_runs: bool,
@@ -433,7 +434,7 @@ impl<S: Service> State<S> {
     pub fn has_collected(&mut self) -> bool {
         self.output.get_mut().exceeds(0)
     }
-    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_8`].
+    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_9`].
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
@@ -600,18 +601,17 @@ impl<S: Service> State<S> {
                 .write(SERVICE_ANSWER)
                 .and_then(|()| reply.write(self.service().name().as_bytes()));
         }
-        if let Some(command) = request.strip_prefix(LEVEL_6_QUERY) {
-            let admits = self.feature_level >= LEVEL_6 && self.schema.admits(self.version, command);
-            return if admits { reply.write(LEVEL_6_ANSWER) } else { Ok(()) };
-        }
-        if let Some(command) = request.strip_prefix(LEVEL_7_QUERY) {
-            let admits = self.feature_level >= LEVEL_7 && self.schema.admits(self.version, command);
-            return if admits { reply.write(LEVEL_7_ANSWER) } else { Ok(()) };
-        }
-        if let Some(command) = request.strip_prefix(LEVEL_8_QUERY) {
-            let admits = Capability::DialledEvidence.is_enabled_at(self.feature_level)
-                && self.schema.admits(self.version, command);
-            return if admits { reply.write(LEVEL_8_ANSWER) } else { Ok(()) };
+        for (level, query, answer) in [
+            (LEVEL_6, LEVEL_6_QUERY, LEVEL_6_ANSWER),
+            (LEVEL_7, LEVEL_7_QUERY, LEVEL_7_ANSWER),
+            (LEVEL_8, LEVEL_8_QUERY, LEVEL_8_ANSWER),
+            (LEVEL_9, LEVEL_9_QUERY, LEVEL_9_ANSWER),
+        ] {
+            if let Some(command) = request.strip_prefix(query) {
+                let admits =
+                    self.feature_level >= level && self.schema.admits(self.version, command);
+                return if admits { reply.write(answer) } else { Ok(()) };
+            }
         }
         if let Some(answered) = self.schema.answer(request, self.version, reply) {
             return answered;
@@ -704,7 +704,7 @@ impl<S: Service> State<S> {
                 if let Ok((start, rest)) = TermStart::ref_from_prefix(payload) {
                     self.start_term(term, start, rest);
                     if !skip && self.stopped.is_none() {
-                        self.start_term_of_fix_sessions();
+                        self.call_fix_sessions(|it, context| it.start_term(context));
                     }
                 }
                 Outcome::None
@@ -768,7 +768,8 @@ impl<S: Service> State<S> {
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         let version = match self.feature_level {
-            LEVEL_8.. => IMAGE_VERSION_AT_LEVEL_8,
+            LEVEL_9.. => IMAGE_VERSION_AT_LEVEL_9,
+            LEVEL_8 => IMAGE_VERSION_AT_LEVEL_8,
             LEVEL_7 => IMAGE_VERSION_AT_LEVEL_7,
             LEVEL_6 => IMAGE_VERSION_AT_LEVEL_6,
             _ if self.limits.hash != 0 => VERSION_WITH_LIMITS,
@@ -1096,6 +1097,10 @@ impl<S: Service> State<S> {
         self.update_event_origin();
         self.update_allows_runs();
         self.update_type_rules();
+        if before < LEVEL_9 && self.feature_level >= LEVEL_9 {
+            let began_at_level_8 = self.founding_level == LEVEL_8;
+            self.call_fix_sessions(|it, context| it.enter_level_9(context, began_at_level_8));
+        }
     }
     #[cold]
     fn raise_version(&mut self, version: u32) {

@@ -289,10 +289,16 @@ impl<S: Service + Clone + 'static> Harness<S> {
         let Some(id) = LimitId::all().find(is_named) else { panic!("there is no limit {name}") };
         assert!(value <= id.maximum(), "{name} can be at most {}", id.maximum());
         if state.feature_level() < id.level() {
-            let generation = state.output().generation();
-            self.append(&entries::raise_level(id.level(), generation));
+            self.raise_level(id.level());
         }
         self.append(&entries::raise_limit(id, value));
+    }
+
+    /// Switches to a feature level, as `quorate upgrade finalize` does.
+    #[doc(hidden)]
+    pub fn raise_level(&mut self, level: u64) {
+        let generation = self.instance.state.output().generation();
+        self.append(&entries::raise_level(level, generation));
     }
 
     /// Starts a term. That of a recovery also starts a generation, but loses no entry.

@@ -55,6 +55,8 @@ pub struct Cancels {
     #[serde(default)]
     pub counted_by_service: bool,
     pub undeclared_type: Option<String>,
+    #[serde(default)]
+    pub only_accepted: bool,
 }
 
 impl From<&OpenCancels> for Cancels {
@@ -64,6 +66,7 @@ impl From<&OpenCancels> for Cancels {
             refused: open.refused,
             first_ids: open.ids().map(str::to_owned).collect(),
             counted_by_service: open.is_counted_by_service,
+            only_accepted: open.is_only_accepted,
             undeclared_type: open
                 .undeclared_type
                 .map(|padded| String::from_utf8_lossy(&padded).trim_end_matches('\0').to_owned()),

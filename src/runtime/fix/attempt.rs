@@ -74,6 +74,8 @@ pub(super) struct Attempt {
     /// When the oldest order that waits for the socket becomes stale.
     pub(super) batch_expires_at: Option<Timestamp>,
     has_stood_by: bool,
+    /// The last request for the right to dial had all settings.
+    has_stated_all: bool,
     outcome: Sender<Ending>,
 }
 
@@ -99,6 +101,7 @@ impl Attempt {
             requests: Vec::new(),
             batch_expires_at: None,
             has_stood_by: false,
+            has_stated_all: false,
             outcome,
         })
     }
@@ -147,18 +150,24 @@ impl Attempt {
             return Err("abandoned".into());
         }
         let terms = || link.party.dial_terms(link.dialect.version);
+        let venue = || VenueTerms { cancel_types: link.party.cancel_types.clone() };
         match &self.step {
+            Step::LoggedOn(_) if commands.has_level_8() && !self.has_stated_all => {
+                commands.push(link, Request::Acquire(terms()?, self.line, venue()))?;
+                self.has_stated_all = true;
+                return Ok(Next::Now);
+            }
             Step::MustAsk if !commands.has_level_6() => return Err(NEEDS_LEVEL_6.into()),
             Step::MustAsk => {
                 let request = if commands.has_level_8() {
-                    let cancel_types = link.party.cancel_types.clone();
-                    Request::Acquire(terms()?, self.line, VenueTerms { cancel_types })
+                    Request::Acquire(terms()?, self.line, venue())
                 } else if commands.has_level_7() {
                     Request::Claim(terms()?, self.line)
                 } else {
                     Request::Dial(terms()?)
                 };
                 commands.push(link, request)?;
+                self.has_stated_all = commands.has_level_8();
                 self.line.is_changed = false;
                 self.step = Step::Asked(turn.now);
             }

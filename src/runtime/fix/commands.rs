@@ -17,13 +17,15 @@ use quorate_machine::fix::window::{IN_FLIGHT_MAX, Window};
 use quorate_machine::service::Rejection;
 use quorate_machine::service::schema::{
     ADMISSION_ANSWER, ADMISSION_QUERY, LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER,
-    LEVEL_7_QUERY, LEVEL_8_ANSWER, LEVEL_8_QUERY,
+    LEVEL_7_QUERY, LEVEL_8_ANSWER, LEVEL_8_QUERY, LEVEL_9_ANSWER, LEVEL_9_QUERY,
 };
 use quorate_machine::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
 use quorate_ops::telemetry::event_sink::EventCode;
 
 /// Enough for an ordinary order.
 const COMMAND_BYTES: usize = 512;
+/// The pause between two questions whether the upgrade has been finalized.
+const UPGRADE_POLL_NS: u64 = Nanos::SECOND;
 
 struct Command {
     bytes: Vec<u8>,
@@ -47,6 +49,8 @@ pub(super) struct Commands {
     admission: Admission,
     /// The level that is being asked for, or the one that was found.
     level: u64,
+    /// A dialled connection may outlive the upgrade, so below feature level 8 it keeps asking for level 9.
+    upgrade: Admission,
     /// The unanswered commands. The channel has taken the first `submitted` of them.
     queue: VecDeque<Command>,
     submitted: usize,
@@ -68,6 +72,7 @@ impl Commands {
             session: None,
             admission: Admission::AskAt(Nanos(0)),
             level: newest_level(link),
+            upgrade: Admission::Known,
             queue: VecDeque::new(),
             submitted: 0,
             window: Window::default(),
@@ -95,8 +100,10 @@ impl Commands {
             Ok(key) => (self.key, self.submitted) = (Some(key), 0),
             Err(error) => self.failure = Some(error.to_string()),
         }
-        if self.admission == Admission::Asked {
-            self.admission = Admission::AskAt(Nanos(0));
+        for search in [&mut self.admission, &mut self.upgrade] {
+            if *search == Admission::Asked {
+                *search = Admission::AskAt(Nanos(0));
+            }
         }
     }
 
@@ -107,6 +114,11 @@ impl Commands {
     /// Whether the session is open, and the cluster's feature level is known.
     pub(super) fn is_ready(&self) -> bool {
         self.admission == Admission::Known
+    }
+
+    /// The search to which the next query or answer belongs.
+    fn search(&mut self) -> &mut Admission {
+        if self.is_ready() { &mut self.upgrade } else { &mut self.admission }
     }
 
     /// Whether the cluster takes the requests of feature level 5.
@@ -195,12 +207,13 @@ impl Commands {
         let Some(key) = self.key else { return Ok(()) };
         let (host, timeout) = (&mut turn.uplink.host, link.timeout());
         // A query leaves the log alone, so it cannot stop a node of an earlier release.
-        if matches!(self.admission, Admission::AskAt(at) if at <= turn.now)
+        if matches!(*self.search(), Admission::AskAt(at) if at <= turn.now)
             && self.session.is_some()
         {
-            let (prefix, request) = if self.has_level_8() {
+            let (prefix, request) = if self.has_level_8() || self.is_ready() {
+                let prefix = if self.is_ready() { LEVEL_9_QUERY } else { LEVEL_8_QUERY };
                 let venue = VenueTerms::default();
-                (LEVEL_8_QUERY, Request::Acquire(DialTerms::default(), LineTerms::default(), venue))
+                (prefix, Request::Acquire(DialTerms::default(), LineTerms::default(), venue))
             } else if self.has_level_7() {
                 (LEVEL_7_QUERY, Request::Claim(DialTerms::default(), LineTerms::default()))
             } else if self.has_level_6() {
@@ -211,7 +224,7 @@ impl Commands {
             let mut query = prefix.to_vec();
             (link.shared.encode)(Input { request, transmitted: 0 }, &mut query)?;
             if host.gateway.query(key, &query).is_ok() {
-                self.admission = Admission::Asked;
+                *self.search() = Admission::Asked;
             }
         }
         let state = host.gateway.state(key);
@@ -267,6 +280,14 @@ impl Commands {
     }
 
     fn take_admission(&mut self, link: &Link, answer: &Answer<'_>, now: Nanos) {
+        if self.is_ready() {
+            self.upgrade = Admission::AskAt(now.plus(UPGRADE_POLL_NS));
+            if answer.outcome == Outcome::Applied && answer.reply == LEVEL_9_ANSWER {
+                self.level = newest_level(link);
+                self.upgrade = Admission::Known;
+            }
+            return;
+        }
         let yes = match self.level {
             _ if self.has_level_8() => LEVEL_8_ANSWER,
             LEVEL_7 => LEVEL_7_ANSWER,
@@ -288,6 +309,9 @@ impl Commands {
             let text = "the session follows an earlier release's rules until the upgrade is \
                         finalized, and the service version is raised";
             link.event(EventCode::FIX_EARLIER_RULES, text);
+            if link.party.is_dialled() {
+                self.upgrade = Admission::AskAt(now.plus(UPGRADE_POLL_NS));
+            }
         }
         self.admission = if is_known { Admission::Known } else { Admission::AskAt(Nanos(0)) };
     }

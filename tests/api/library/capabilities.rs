@@ -23,6 +23,7 @@ const LEVELS: [(&str, &str); NEWEST_LEVEL as usize] = [
     ("0.1.4", FINALIZED),
     ("0.1.5", FINALIZED),
     ("0.1.6", FINALIZED),
+    ("0.1.7", FINALIZED),
 ];
 
 fn rows() -> String {

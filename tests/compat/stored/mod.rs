@@ -147,7 +147,7 @@ impl Fixture {
 
     /// Checks the versions of a new state image and backup manifest, before and after finalizing.
     fn assert_formats_stay_until_finalized(mut self, image: u8, format: u32) {
-        for (name, image, format) in [("before", image, format), ("after", 13, 7)] {
+        for (name, image, format) in [("before", image, format), ("after", 14, 8)] {
             self.stdout("snapshot --config node-0.toml");
             self.stdout(&format!("backup --config node-0.toml --to {name}"));
             assert_eq!(self.image_versions(name).last(), Some(&image));

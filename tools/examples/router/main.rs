@@ -3,14 +3,15 @@
 
 mod logon;
 mod reconcile;
+mod versions;
 
 use quorate::Timestamp;
-use quorate::fix::{self, BusinessReject, Decimal, Message, Notice, Outgoing, tag};
+use quorate::fix::{self, BusinessReject, Decimal, Message, Notice, OrderNews, Outgoing, tag};
 use quorate::service::{IdentityName, StreamName};
 use quorate::typed::prelude::*;
 
-/// From this service version, the router counts its open orders and reconciles them.
-const EVIDENCE_VERSION: u32 = 2;
+use self::versions::{EVIDENCE_VERSION, STANDARD_VERSION};
+
 /// It bounds the status requests after a Logon.
 const OPEN_ORDERS_MAX: usize = 1000;
 const SYMBOL_BYTES_MAX: usize = 32;
@@ -39,6 +40,11 @@ enum Command {
         cents: u32,
     },
     Cancel(u64),
+    /// Corrects a position after fills have been lost. It is negative if the firm is short.
+    Position {
+        symbol: String,
+        shares: i32,
+    },
 }
 
 #[derive(Serialize, Deserialize, Clone, Copy)]
@@ -59,6 +65,8 @@ enum Refusal {
     NoGateway,
     NotOpen,
     NotTheVenue,
+    /// The cluster has lost entries, so the positions may be wrong.
+    Unreconciled,
 }
 
 #[derive(Serialize, Deserialize, Clone)]
@@ -99,7 +107,7 @@ state! {
 
 impl Machine for Router {
     const NAME: &'static str = "router";
-    const VERSIONS: RangeInclusive<u32> = 1..=EVIDENCE_VERSION;
+    const VERSIONS: RangeInclusive<u32> = 1..=STANDARD_VERSION;
     type Command = Command;
     /// The id of a new order.
     type Reply = Option<u64>;
@@ -109,15 +117,24 @@ impl Machine for Router {
     type Answer = Book;
     type Event = ();
 
+    fn introduced_in(command: &Command) -> u32 {
+        if matches!(command, Command::Position { .. }) { STANDARD_VERSION } else { 1 }
+    }
+
     fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<Option<u64>, Refusal> {
         match command {
             // Any other client could invent fills.
             Command::Fix(_) if cx.identity() != Some(venue()) => return Err(Refusal::NotTheVenue),
             Command::Fix(input) => fix::apply(self, cx, &input),
-            Command::Limit { symbol, .. } if !(1..=SYMBOL_BYTES_MAX).contains(&symbol.len()) => {
+            Command::Limit { symbol, .. } | Command::Position { symbol, .. }
+                if !(1..=SYMBOL_BYTES_MAX).contains(&symbol.len()) =>
+            {
                 return Err(Refusal::Invalid);
             }
             Command::Limit { symbol, shares } => self.book(&symbol, |it| it.limit = shares.into()),
+            Command::Position { symbol, shares } => {
+                self.book(&symbol, |it| it.position = shares.into())
+            }
             Command::Order { symbol, side, shares, cents } => {
                 return self.enter(cx, Order::new(symbol, side, shares), cents).map(Some);
             }
@@ -246,6 +263,8 @@ impl Router {
             return Err(Refusal::TooManyOrders);
         } else if !self.sessions.is_dialled(venue()) {
             return Err(Refusal::NoGateway);
+        } else if cx.version() >= STANDARD_VERSION && self.sessions.is_unreconciled(venue()) {
+            return Err(Refusal::Unreconciled);
         }
         let id = self.next_id(cx);
         let mut request = order.request("D", id);
@@ -279,7 +298,7 @@ impl Router {
         self.sessions.send(cx, venue(), request.field(tag::ORDER_QTY, order.shares));
     }
 
-    /// The order may have been filled or may still be live, so only its status decides.
+    /// The order may have fills that have not arrived, so the router asks for its status in any case.
     fn take_refused_cancel(&mut self, cx: &mut Cx<'_, Self>, refusal: Message<'_>) {
         let id = refusal.number(tag::ORIG_CL_ORD_ID).unwrap_or_default();
         let is_unknown = refusal.text(tag::TEXT).is_some_and(|it| it.starts_with("Unknown order"));
@@ -288,6 +307,10 @@ impl Router {
             self.close(id);
         }
         self.ask_for_status(cx, id);
+        // A filled order keeps its share of the limit until a report has brought the quantity.
+        if cx.version() >= STANDARD_VERSION && OrderNews::of(refusal) == Some(OrderNews::Gone) {
+            self.close(id);
+        }
     }
 
     fn ask_for_status(&mut self, cx: &mut Cx<'_, Self>, id: u64) {
@@ -315,9 +338,8 @@ impl Router {
             self.sessions.send(cx, venue(), &order.request("H", id));
             return Some(());
         }
-        // Filled, done for the day, canceled, rejected or expired.
         let status = report.text(tag::ORD_STATUS)?;
-        let is_final = matches!(status, "2" | "3" | "4" | "8" | "C");
+        let is_final = versions::ends_order(cx.version(), report);
         // Only a trade's correction or bust lowers the quantity, and a status can reveal one. A venue
         // that has forgotten the order answers that it is rejected.
         let corrects = match report.text(tag::EXEC_TYPE) {

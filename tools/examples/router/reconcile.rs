@@ -3,7 +3,7 @@
 use quorate::fix::{Message, Notice, Outgoing, tag};
 use quorate::typed::prelude::*;
 
-use super::{EVIDENCE_VERSION, Router, venue};
+use super::{EVIDENCE_VERSION, Router, STANDARD_VERSION, venue};
 
 /// The `MassStatusReqType` for all orders.
 const ALL_ORDERS: u32 = 7;
@@ -60,7 +60,11 @@ impl Router {
         let is_last = report.flag(tag::LAST_RPT_REQUESTED);
         let may_be_last = is_last || report.get(tag::LAST_RPT_REQUESTED).is_none();
         if total.map_or(is_last, |total| may_be_last && listing.reports >= total) {
-            self.sessions.reconciled(cx, venue());
+            // A listing leaves out filled orders. If their reports are lost too, an operator must
+            // correct the positions, and run `fix reconciled`.
+            if cx.version() < STANDARD_VERSION || !self.sessions.may_lack_fills(venue()) {
+                self.sessions.reconciled(cx, venue());
+            }
         } else {
             self.listing.set(Some(listing));
         }

@@ -60,6 +60,7 @@ impl Sessions {
         self.parties.update(&name, |party| party.reset(cx, name));
         if self.initiator.has(name) {
             self.initiator.void(name, false);
+            self.initiator.note_missed_reports(name);
             self.initiator.update(name, |dial| dial.is_interrupted |= before.received > 0);
         } else {
             self.unconfirmed.reset(name, &before, cx.time);

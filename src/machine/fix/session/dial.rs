@@ -16,6 +16,7 @@ use crate::fix::terms::{DialTerms, LineTerms, VenueTerms};
 use crate::fix::value::{self, Buffer, to_buffer};
 use crate::fix::{FieldValue, Message, Outgoing, tag};
 use crate::service::fix_acceptor::SEQUENCE_NUMBER_MAX;
+use quorate_base::frame::levels::Capability;
 use quorate_base::types::SessionId;
 
 pub(super) const SUSPENDED: &str = "An operator has suspended the session";
@@ -91,6 +92,24 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     fn claim(&mut self, terms: &DialTerms, line: Option<LineTerms>, venue: Option<&VenueTerms>) {
+        let has_level_9 = self.cx.has(Capability::StandardAnswers);
+        let party = self.party();
+        let is_connected = party.connection.is_some_and(|it| it.session == self.cx.session)
+            && party.generation == self.cx.stream_generation();
+        // A connection that has outlived the upgrade states the settings that its first request lacked.
+        if let Some(terms) = line.filter(|_| has_level_9 && is_connected && self.is_dialled()) {
+            let had_line = self.has_line();
+            self.set_venue_terms(venue);
+            self.set_line_terms(terms);
+            if !had_line {
+                let now = self.cx.time;
+                self.change_line(|line| line.continue_connection(party.gap, now));
+                self.forget_gap();
+                // The echo reveals the messages that were kept behind the gap.
+                self.service.sessions().ask_dialled(self.cx, self.name, true);
+            }
+            return;
+        }
         if line.is_some() {
             self.report_refusal();
         }
@@ -106,7 +125,8 @@ impl<A: Application> Turn<'_, '_, A> {
         if self.dial().is_none() {
             self.start_dialling();
         }
-        if let Some(venue) = venue.filter(|_| !is_planted::<A>(PlantedBug::GuessCancels)) {
+        let has_level_8 = venue.is_some() || line.is_some() && has_level_9;
+        if has_level_8 && !is_planted::<A>(PlantedBug::GuessCancels) {
             self.set_venue_terms(venue);
         }
         if let Some(line) = line {
@@ -265,6 +285,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let expectation = stated.map(|next| (", and expects MsgSeqNum ", next));
         let reason = to_buffer((("The counterparty refused the Logon", expectation), text));
         self.end_grant(&reason[..]);
+        self.service.sessions().initiator.note_logout(self.name, answer);
         if stated.is_some() {
             self.change_line(|line| line.retry.was_too_low = true);
         }

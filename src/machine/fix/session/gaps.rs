@@ -220,6 +220,7 @@ impl<A: Application> Turn<'_, '_, A> {
             self.change_line(|line| line.inflow.has_skipped = true);
         } else {
             self.update(|party| party.delivery.is_lost = true);
+            self.service.sessions().initiator.note_missed_reports(self.name);
         }
     }
 }

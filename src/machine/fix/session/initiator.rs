@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::chains::Chains;
 use super::dial::Grant;
 use super::kill::OpenCancel;
-use super::line::Line;
+use super::line::{Line, Revised};
 use super::queue::{Place, Queued};
 use super::reconcile::Loss;
 use super::retry::Setbacks;
+use super::sweep::Sweep;
 use super::unconfirmed::Bytes;
 use super::verdict::Verdict;
 use crate::fix::Message;
@@ -90,7 +91,7 @@ crate::state! {
         /// This and the remaining collections are empty below feature level 7.
         pub(super) lines: Map<IdentityName, Line>,
         pub(super) queue: OrderedMap<Place, Queued>,
-        /// The arrival numbers of the queued orders and status requests.
+        /// The arrival numbers of the queued messages, by the texts under which later ones find them.
         pub(super) labels: OrderedMap<(IdentityName, String), u64>,
         /// The open cancels, by the id of what they cancel.
         pub(super) cancels: OrderedMap<(IdentityName, String), OpenCancel>,
@@ -100,6 +101,9 @@ crate::state! {
         pub(super) refusals: Map<IdentityName, String>,
         /// It is empty below feature level 8.
         pub(super) setbacks: Map<IdentityName, Setbacks>,
+        /// This and the next are empty below feature level 9.
+        pub(super) revised: Map<IdentityName, Revised>,
+        pub(super) sweeps: Map<IdentityName, Sweep>,
     }
 }
 
@@ -188,6 +192,8 @@ impl Initiator {
         self.losses.remove(&name);
         self.chains.forget(name);
         self.setbacks.remove(&name);
+        self.revised.remove(&name);
+        self.sweeps.remove(&name);
         self.lines.remove(&name);
         self.refusals.remove(&name);
         self.dials.remove(&name).is_some()

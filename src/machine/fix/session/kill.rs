@@ -8,12 +8,14 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::answers::answers_replace;
 use super::dial::SUSPENDED;
 use super::initiator::{COPIES_MAX, Initiator};
 use super::orders::NOTICES_MAX;
 use super::queue::{OUTPUT_BYTES_MAX, Priority, label};
 use super::turn::Turn;
 use super::{Application, PlantedBug, Sessions, is_planted};
+use crate::fix::outlet::may_cancel;
 use crate::fix::wire::{SOH, find_field};
 use crate::fix::{Message, tag};
 use crate::service::IdentityName;
@@ -22,7 +24,8 @@ use crate::typed::OrderedMap;
 
 /// What names the subject of a cancel, from the most specific. The numbers are `OrigCrossID`, `ListID`
 /// and `QuoteID`.
-const ID_TAGS: [u32; 6] = [tag::ORIG_CL_ORD_ID, tag::ORDER_ID, tag::CL_ORD_ID, 551, 66, 117];
+pub(super) const ID_TAGS: [u32; 6] =
+    [tag::ORIG_CL_ORD_ID, tag::ORDER_ID, tag::CL_ORD_ID, 551, 66, 117];
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Kill {
@@ -40,6 +43,10 @@ pub(super) struct Kill {
 }
 
 impl Kill {
+    pub(super) fn has_cancels(self) -> bool {
+        self.open + self.unawaited > 0
+    }
+
     pub(super) fn is_unfinished(self) -> bool {
         self.open > 0 || self.is_watching && self.must_repeat
     }
@@ -48,12 +55,12 @@ impl Kill {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct OpenCancel {
     /// The `ClOrdID` of the newest request, which is all that some answers have.
-    request: Option<String>,
+    pub(super) request: Option<String>,
     /// An operator waits for it.
-    is_awaited: bool,
-    is_refused: bool,
+    pub(super) is_awaited: bool,
+    pub(super) is_refused: bool,
     /// It cancels a list, quotes or all orders.
-    is_for_many: bool,
+    pub(super) is_for_many: bool,
 }
 
 /// Whether the answers to this cancel can be understood here. Those to a declared type cannot.
@@ -61,74 +68,24 @@ fn is_standard(cancel: &[u8]) -> bool {
     Priority::of(cancel, &[]) == Priority::Cancel
 }
 
-fn subject(cancel: &[u8]) -> String {
+/// The fields in which a cancel request agrees with its repeats: all but its own id, text and time.
+pub(super) fn meaning(cancel: &[u8]) -> String {
+    let is_shared =
+        |field: &&[u8]| ![b"11=", b"58=", b"60="].iter().any(|it| field.starts_with(*it));
+    cancel.split(|&byte| byte == SOH).filter(is_shared).map(label).collect::<Vec<_>>().join("|")
+}
+
+pub(super) fn subject(cancel: &[u8]) -> String {
     // The answer about one order of a batch must not stand for the others.
     if !is_standard(cancel) {
         return label(cancel.split(|&byte| byte == SOH).next().unwrap_or_default());
     }
     // A repeated mass cancel has another id, but the same scope.
     if cancel.starts_with(b"35=q\x01") {
-        let is_scope =
-            |field: &&[u8]| ![b"11=", b"58=", b"60="].iter().any(|it| field.starts_with(*it));
-        return cancel
-            .split(|&byte| byte == SOH)
-            .filter(is_scope)
-            .map(label)
-            .collect::<Vec<_>>()
-            .join("|");
+        return meaning(cancel);
     }
     let mut tags = ID_TAGS.into_iter().chain([tag::MSG_TYPE]);
     label(tags.find_map(|tag| find_field(cancel, tag)).unwrap_or_default())
-}
-
-/// Returns whether a message of the venue ends its subject or refuses to, if it does either.
-fn ends_order(answer: Message<'_>) -> Option<bool> {
-    let status = answer.text(tag::ORD_STATUS);
-    let reason = answer.number(tag::CXL_REJ_REASON);
-    // Filled, done for the day, canceled, rejected or expired.
-    let is_final = matches!(status, Some("2" | "3" | "4" | "8" | "C"));
-    match answer.kind() {
-        "8" => is_final.then_some(true),
-        // Another cancel is pending, or this is the answer to a replace request.
-        "9" if status == Some("6") || reason == Some(3) || answers_replace(answer) => None,
-        // Some venues state "rejected" for the request itself, so the order must be too late or unknown.
-        "9" if matches!(status, None | Some("8")) => Some(matches!(reason, Some(0 | 1))),
-        "9" => Some(is_final),
-        "r" => Some(answer.text(tag::MASS_CANCEL_RESPONSE) != Some("0")),
-        // `ListOrderStatus` is "all done".
-        "N" => (answer.number(431) == Some(6)).then_some(true),
-        // `QuoteStatus` is not "rejected".
-        "b" | "AI" => Some(answer.number(297) != Some(5)),
-        "3" | "j" => Some(false),
-        _ => None,
-    }
-}
-
-/// Whether a message that ends its subject does so without showing that the venue has known it.
-fn is_denial(answer: Message<'_>) -> bool {
-    matches!((answer.kind(), answer.text(tag::ORD_STATUS)), ("8" | "9", Some("8")) | ("9", None))
-}
-
-/// Whether the venue has just accepted a mass cancel with this subject for all orders. A resent report
-/// may answer a request that later orders have followed.
-fn ends_all_orders(subject: &str, answer: Message<'_>) -> bool {
-    // An instrument, a side, a trading session or a market narrows the request.
-    let narrows = |field: &str| {
-        matches!(field.split_once('='), Some(("48" | "54" | "55" | "336" | "1300" | "1301", _)))
-    };
-    answer.text(tag::MASS_CANCEL_RESPONSE) == Some("7")
-        && !answer.flag(tag::POSS_DUP_FLAG)
-        && !answer.flag(tag::POSS_RESEND)
-        && subject.split('|').any(|field| field == "530=7")
-        && !subject.split('|').any(narrows)
-}
-
-fn answers_replace(answer: Message<'_>) -> bool {
-    match answer.kind() {
-        "8" => answer.text(tag::EXEC_TYPE) == Some("5"),
-        "9" => answer.number(tag::CXL_REJ_RESPONSE_TO) == Some(2),
-        _ => answer.text(tag::REF_MSG_TYPE) == Some("G"),
-    }
 }
 
 fn ids_of(
@@ -143,6 +100,10 @@ fn ids_of(
 impl Initiator {
     pub(super) fn watch_cancel(&mut self, name: IdentityName, fields: &[u8]) {
         let Some(kill) = self.line(name).map(|line| line.kill) else { return };
+        // Declaring a request for information lets it pass a suspension, but it ends no order.
+        if self.has_level_9(name) && !find_field(fields, tag::MSG_TYPE).is_some_and(may_cancel) {
+            return;
+        }
         let id = subject(fields);
         let is_for_many = !matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"));
         let was_awaited = self.close_cancel(name, &id).is_some_and(|earlier| earlier.is_awaited);
@@ -178,7 +139,7 @@ impl Initiator {
         }
     }
 
-    fn open_cancel(&mut self, name: IdentityName, id: String, cancel: OpenCancel) {
+    pub(super) fn open_cancel(&mut self, name: IdentityName, id: String, cancel: OpenCancel) {
         self.lines.update(&name, |line| {
             line.kill.open += u64::from(cancel.is_awaited);
             line.kill.unawaited += u64::from(!cancel.is_awaited);
@@ -229,96 +190,6 @@ impl Initiator {
         {
             self.close_cancel(name, &id);
         }
-    }
-
-    /// A cancel that names a refused replacement leaves the original order live.
-    fn refuse_original(&mut self, name: IdentityName, refusal: Message<'_>) -> Option<()> {
-        let original = label(refusal.get(tag::ORIG_CL_ORD_ID)?);
-        let cancel = self.cancels.get(&(name, label(refusal.get(tag::CL_ORD_ID)?)))?.clone();
-        if cancel.is_awaited && !self.cancels.contains_key(&(name, original.clone())) {
-            self.open_cancel(
-                name,
-                original,
-                OpenCancel { request: None, is_refused: true, ..cancel },
-            );
-        }
-        Some(())
-    }
-
-    /// Looks for the answer to an open cancel in a message of the venue.
-    fn take_cancel_answer(&mut self, name: IdentityName, answer: Message<'_>) {
-        if self.line(name).is_none_or(|line| line.kill.open + line.kill.unawaited == 0) {
-            return;
-        }
-        let Some(is_ended) = ends_order(answer) else { return };
-        // One order's report does not answer the mass cancel whose `ClOrdID` it has.
-        let is_report = answer.kind() == "8";
-        let named = |tag| answer.get(tag).map(label);
-        let own_id = named(tag::CL_ORD_ID).or_else(|| named(tag::BUSINESS_REJECT_REF_ID));
-        let by_request = own_id.and_then(|id| self.cancel_subjects.get(&(name, id)).cloned());
-        let number = answer.number(tag::REF_SEQ_NUM).unwrap_or_default();
-        let rejected = self.pending(name, number..=number).next().map(|(_, copy)| &copy.fields.0);
-        let by_number =
-            rejected.filter(|it| self.priority(name, it) == Priority::Cancel).map(|it| subject(it));
-        // The venue's `OrderID` could equal the `ClOrdID` of another order, so it is not compared.
-        let by_name = ID_TAGS.into_iter().filter(|&tag| tag != tag::ORDER_ID).find_map(named);
-        // Some venues reject a cancel or a replace request by a report. Reason 5 is "unknown order".
-        let rejects_request = answer.text(tag::EXEC_TYPE) == Some("8")
-            && answer.number(tag::ORD_REJ_REASON) != Some(5)
-            && (by_request.is_some() || by_name != named(tag::CL_ORD_ID));
-        let found = [by_request, by_number, by_name].into_iter().flatten().find(|id| {
-            let cancel = self.cancels.get(&(name, id.clone()));
-            cancel.is_some_and(|it| !(is_report && it.is_for_many))
-        });
-        let Some(id) = found else { return };
-        let Some(cancel) = self.close_cancel(name, &id) else { return };
-        if !is_ended || rejects_request {
-            if cancel.is_awaited {
-                self.open_cancel(name, id, OpenCancel { is_refused: true, ..cancel });
-            }
-        } else if ends_all_orders(&id, answer) {
-            self.trust_verdict(name);
-        } else if is_denial(answer) {
-            self.chains.note_void(name, &id);
-            if cancel.is_awaited {
-                self.await_aliases(name, &id);
-            }
-        } else {
-            self.chains.note_report(name, &id, true);
-        }
-    }
-
-    /// The venue does not know the id that a cancel has named, so the operator waits for the order's others.
-    fn await_aliases(&mut self, name: IdentityName, id: &str) {
-        for alias in self.chains.aliases(name, id) {
-            let missed = OpenCancel {
-                request: None,
-                is_awaited: true,
-                is_refused: true,
-                is_for_many: false,
-            };
-            let cancel = self.close_cancel(name, &alias).unwrap_or(missed);
-            self.open_cancel(name, alias, OpenCancel { is_awaited: true, ..cancel });
-        }
-    }
-
-    /// Takes what a message of the venue shows about the ids of an order.
-    fn follow_chain(&mut self, name: IdentityName, message: Message<'_>) -> Option<()> {
-        let id = label(message.get(tag::CL_ORD_ID)?);
-        match message.kind() {
-            "9" if answers_replace(message) => self.chains.note_void(name, &id),
-            "8" if is_denial(message) => self.chains.note_void(name, &id),
-            "8" => {
-                if let Some(replaced) =
-                    message.get(tag::ORIG_CL_ORD_ID).filter(|_| answers_replace(message))
-                {
-                    self.chains.note_void(name, &label(replaced));
-                }
-                self.chains.note_report(name, &id, ends_order(message).is_some());
-            }
-            _ => {}
-        }
-        Some(())
     }
 
     /// Whether the operation with this revision still waits for the venue.
@@ -396,10 +267,9 @@ impl<A: Application> Turn<'_, '_, A> {
         let Some(kill) = self.line().map(|line| line.kill) else { return };
         // The order may now have another id than the one that was canceled.
         if kill.open > 0 && answers_replace(message) {
-            let is_live = !matches!(message.text(tag::ORD_STATUS), Some("2" | "3" | "4" | "C"));
             if kill.is_watching {
                 self.repeat_kill();
-            } else if message.kind() == "9" && is_live {
+            } else if message.kind() == "9" {
                 // Repeating `fix cancel` would also cancel the orders that were entered since.
                 self.service.sessions().initiator.refuse_original(name, message);
             }
@@ -411,7 +281,10 @@ impl<A: Application> Turn<'_, '_, A> {
         if initiator.chains.has_links() {
             initiator.follow_chain(name, message);
         }
-        initiator.take_cancel_answer(name, message);
+        initiator.take_cancel_answer(name, message, self.cx.time);
+        if message.kind() == "8" {
+            initiator.extend_sweep(name, self.cx.time);
+        }
     }
 
     pub(super) fn may_lack_reports(&mut self) -> bool {
@@ -435,6 +308,9 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn operate_line(&mut self, action: Action) {
         if matches!(action, Action::Resume | Action::LogOut) {
             self.change_line(|line| line.kill.is_watching = false);
+        }
+        if matches!(action, Action::SetNumbers { inbound: 1.., .. }) {
+            self.service.sessions().initiator.note_missed_reports(self.name);
         }
         if action == Action::Resume {
             self.service.sessions().initiator.await_cancels(self.name, false);
@@ -466,8 +342,14 @@ impl<A: Application> Turn<'_, '_, A> {
             self.with_headroom(|turn| _ = turn.cancel());
             self.review_verdict();
         }
-        if !self.service.sessions().is_killing(name) {
-            self.log_out(SUSPENDED);
+        let is_watching = self.line().is_some_and(|line| line.kill.is_watching);
+        let sessions = self.service.sessions();
+        if sessions.is_killing(name) {
+            return;
+        }
+        match sessions.initiator.sweep_ends_at(name, self.cx.time).filter(|_| is_watching) {
+            Some(time) => sessions.wake(self.cx, name, time),
+            None => self.log_out(SUSPENDED),
         }
     }
 }

@@ -4,7 +4,7 @@
 //! clock. The session layer has no timers, so it has the connected gateway wake it.
 //!
 //! Feature level 8 adds the `verdict` on an operator's cancels, the `chains` of replaced ids, and the
-//! duty to `reconcile` after a loss.
+//! duty to `reconcile` after a loss. Level 9 corrects how `answers` are read, and adds the `sweep`.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,14 +12,15 @@ use super::gaps::Inflow;
 use super::initiator::Initiator;
 use super::kill::Kill;
 use super::queue::Outflow;
-use super::retry::Retry;
+use super::retry::{Lockout, Retry};
 use super::turn::Turn;
 use super::verdict::Verdict;
-use super::{Application, Sessions, publish};
+use super::{Application, PlantedBug, Sessions, is_planted, publish};
 use crate::fix::record::Instruction;
 use crate::fix::terms::{LineTerms, VenueTerms};
 use crate::service::IdentityName;
 use crate::typed::{Cx, Machine};
+use quorate_base::frame::levels::Capability;
 use quorate_base::types::{Nanos, Timestamp};
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -33,7 +34,19 @@ pub(super) struct Line {
     pub(super) wake_at: Option<Timestamp>,
 }
 
+/// What a line has from feature level 9.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Revised {
+    pub(super) lockout: Lockout,
+    /// Since the last loss of entries, reports have been given up before the venue could resend them.
+    pub(super) may_lack_fills: bool,
+}
+
 impl Initiator {
+    pub(super) fn has_level_9(&self, name: IdentityName) -> bool {
+        self.revised.contains_key(&name)
+    }
+
     #[inline]
     pub(super) fn line(&self, name: IdentityName) -> Option<&Line> {
         if self.lines.is_empty() { None } else { self.lines.get(&name) }
@@ -78,19 +91,26 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().initiator.has_level_8(self.name)
     }
 
-    /// Starts the rules of feature level 8, or takes a gateway's current settings.
-    pub(super) fn set_venue_terms(&mut self, terms: &VenueTerms) {
+    /// Starts the rules of feature level 8, and those of level 9 if the cluster has it. Without `terms`,
+    /// the line keeps the ones that it has.
+    pub(super) fn set_venue_terms(&mut self, terms: Option<&VenueTerms>) {
         let name = self.name;
         let is_recovering = self.is_recovering();
+        let has_level_9 = self.cx.has(Capability::StandardAnswers);
         let initiator = &mut self.service.sessions().initiator;
         if !initiator.has_level_8(name) {
             initiator.verdicts.insert(name, Verdict::new(self.cx.time));
-            // Earlier levels do not record whether anybody has reconciled after a recovery.
-            if self.cx.earlier_stream_generation().is_some() {
+            initiator.venues.insert(name, VenueTerms::default());
+            // Once a Logon has followed a recovery, the earlier rules have left it to the service.
+            if self.cx.earlier_stream_generation().is_some() && (is_recovering || !has_level_9) {
                 initiator.mark_unreconciled(name, is_recovering);
             }
         }
-        if initiator.venues.get(&name) != Some(terms) {
+        if has_level_9 && !initiator.has_level_9(name) && !is_planted::<A>(PlantedBug::GuessAnswers)
+        {
+            initiator.revised.insert(name, Revised::default());
+        }
+        if let Some(terms) = terms.filter(|&terms| initiator.venues.get(&name) != Some(terms)) {
             initiator.venues.insert(name, terms.clone());
             initiator.retry_declared_cancel(name);
         }

@@ -3,6 +3,7 @@
 //! What this module publishes is part of the state hash, including its texts. A change of behaviour
 //! therefore needs a new variant of `Request`.
 
+mod answers;
 mod backlog;
 mod carry;
 mod chains;
@@ -29,6 +30,7 @@ mod recovery;
 mod renumber;
 mod retry;
 mod seldom;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -153,6 +155,7 @@ pub enum PlantedBug {
     GuessCancels,
     ForgetLoss,
     TrustUnknownOrder,
+    GuessAnswers,
 }
 
 fn is_planted<A: Application>(bug: PlantedBug) -> bool {
@@ -269,7 +272,8 @@ impl Sessions {
     /// new number, or a notice names it. The manual's page `docs/reference/fix-protocol.md` has the rules.
     ///
     /// A message to a counterparty that a gateway dials either arrives, or comes back as
-    /// [`Notice::Undelivered`]. The transaction is rolled back if 65,536 messages or 32 MiB are
+    /// [`Notice::Undelivered`]. Only a repeat of a waiting status request, or one of a waiting cancel
+    /// in an operator's command, is merged with that. The transaction is rolled back if 65,536 messages or 32 MiB are
     /// already waiting for that; see [`Sessions::unconfirmed`].
     pub fn send<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, message: &Outgoing) {
         self.send_with(cx, to, message, true);

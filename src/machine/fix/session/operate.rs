@@ -11,7 +11,6 @@ use super::{Application, BusinessReject, Party, PlantedBug, Sessions, dial, is_p
 use crate::fix;
 use crate::fix::input::{Input, Request};
 use crate::fix::tag;
-use crate::fix::terms::VenueTerms;
 use crate::fix::throttle::Class;
 use crate::fix::value::{Buffer, to_buffer};
 use crate::service::fix_acceptor::{Action, Ending, FixAcceptor, OpenCancels, Operation, Row, Who};
@@ -99,7 +98,20 @@ impl<A: Application> FixAcceptor for A {
         let has_level_7 = initiator.line(name).is_some() && !initiator.has_level_8(name);
         if has_level_7 && context.earlier_stream_generation().is_some() {
             Cx::hook(self, context, |service, cx| {
-                Turn { service, cx, name }.set_venue_terms(&VenueTerms::default());
+                Turn { service, cx, name }.set_venue_terms(None);
+            });
+        }
+    }
+
+    fn enter_level_9(&mut self, context: &Context<'_>, began_at_level_8: bool) {
+        let lines = self.sessions().initiator.lines.unordered();
+        let mut names: Vec<_> = lines.map(|(&name, _)| name).collect();
+        names.sort_unstable();
+        for name in names {
+            Cx::hook(self, context, |service, cx| {
+                Turn { service, cx, name }.set_venue_terms(None);
+                let revised = &mut service.sessions().initiator.revised;
+                revised.update(&name, |it| it.lockout.is_ignored = began_at_level_8);
             });
         }
     }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::initiator::{Initiator, Kept};
+use super::kill::meaning;
 use super::logout::Phase;
 use super::orders::UNASKED_MAX;
 use super::turn::Turn;
@@ -111,6 +112,9 @@ impl Initiator {
         for label in labels(fields) {
             self.labels.insert((name, label), own);
         }
+        if let Some(key) = self.cancel_label(name, fields) {
+            self.labels.insert(key, own);
+        }
         self.lines.update(&name, |line| line.outflow.arrivals += 1);
         // A larger message might not fit into a record, and would then block the queue.
         let fits = fields.len() <= BODY_BYTES_MAX && self.reserve(name, &queued.copy);
@@ -118,9 +122,22 @@ impl Initiator {
         fits
     }
 
+    /// The text by which a repeat finds this cancel, from feature level 9.
+    fn cancel_label(&self, name: IdentityName, fields: &[u8]) -> Option<(IdentityName, String)> {
+        // In a venue's own type, a `ClOrdID` may name the order.
+        let names_order = |tag| find_field(fields, tag).is_some();
+        let is_comparable = match find_field(fields, tag::MSG_TYPE)? {
+            b"F" => names_order(tag::ORIG_CL_ORD_ID) || names_order(tag::ORDER_ID),
+            _ => Priority::of(fields, &[]) == Priority::Cancel,
+        };
+        (is_comparable && self.has_level_9(name)).then(|| (name, meaning(fields)))
+    }
+
     fn dequeue(&mut self, place: Place) -> Queued {
         let queued = self.queue.remove(&place).expect("the caller has found the place");
-        for key in labels(&queued.copy.fields.0).into_iter().map(|label| (place.0, label)) {
+        let fields = &queued.copy.fields.0;
+        let keys = labels(fields).into_iter().map(|label| (place.0, label));
+        for key in keys.chain(self.cancel_label(place.0, fields)) {
             if self.labels.get(&key) == Some(&place.3) {
                 self.labels.remove(&key);
             }
@@ -233,6 +250,14 @@ impl Sessions {
     ) {
         let fields = message.as_bytes();
         let priority = self.initiator.priority(to, fields);
+        // Each repeat of an operator's command would otherwise queue all cancels once more.
+        if priority == Priority::Cancel
+            && self.control(to).is_cancelling
+            && let Some(key) = self.initiator.cancel_label(to, fields)
+            && self.initiator.labels.contains_key(&key)
+        {
+            return;
+        }
         let cancelled = self.initiator.cancelled_in_queue(to, fields);
         match priority {
             Priority::Cancel if cancelled.is_none() => self.initiator.watch_cancel(to, fields),

@@ -22,6 +22,13 @@ impl Initiator {
         self.doubt_verdict(name);
     }
 
+    /// The venue's reports up to now will not all be resent.
+    pub(super) fn note_missed_reports(&mut self, name: IdentityName) {
+        if self.awaits_fills(name) && self.is_unreconciled(name) {
+            self.revised.update(&name, |it| it.may_lack_fills = true);
+        }
+    }
+
     pub(super) fn is_unreconciled(&self, name: IdentityName) -> bool {
         self.losses.get(&name).is_some_and(|loss| loss.is_unreconciled)
     }
@@ -40,6 +47,14 @@ impl Sessions {
         self.initiator.is_unreconciled(party)
     }
 
+    /// Returns whether the fills in the lost entries of an [unreconciled](Sessions::is_unreconciled)
+    /// session will not all arrive, because the sequence numbers were reset or the venue has refused
+    /// a resend. The service's positions may then be wrong. It is false below feature level 9.
+    #[must_use]
+    pub fn may_lack_fills(&self, party: IdentityName) -> bool {
+        self.initiator.revised.get(&party).is_some_and(|it| it.may_lack_fills)
+    }
+
     /// States that the service knows all of its orders at this counterparty again, for example from
     /// a mass status request. An unfinished kill then calls [`Application::cancel_orders`] once more.
     /// It has no effect unless [`Sessions::is_unreconciled`] is true.
@@ -50,6 +65,7 @@ impl Sessions {
         if self.is_unreconciled(party) {
             let now = cx.time;
             self.initiator.losses.update(&party, |loss| loss.is_unreconciled = false);
+            self.initiator.revised.update(&party, |it| it.may_lack_fills = false);
             self.initiator.retry_doubted_kill(party);
             self.wake(cx, party, now);
         }

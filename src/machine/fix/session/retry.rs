@@ -6,20 +6,22 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::dial::TEXT_BYTES_MAX;
+use super::initiator::Initiator;
 use super::line::Line;
 use super::logout::Phase;
 use super::turn::Turn;
-use super::{Application, Party};
+use super::{Application, Gap, Party};
 use crate::fix::record::{DISCONNECTED, Instruction};
 use crate::fix::terms::LineTerms;
 use crate::fix::{Message, tag};
+use crate::service::IdentityName;
 use quorate_base::types::{Nanos, Timestamp};
 
 /// A connection that ends sooner counts as a failed attempt, so that the pauses keep growing.
 const STABLE: Duration = Duration::from_secs(10);
 /// The first and the longest pause after failures, in seconds.
 const FAILURE_PAUSES_S: (u64, u64) = (1, 30);
-/// The same after refusals, below feature level 8.
+/// The same after refusals by a Logout, and below feature level 8 after any failed Logon.
 const REFUSAL_PAUSES_S: (u64, u64) = (5, 300);
 /// The pause after the first failed Logon, and after each further one.
 const LOGON_PAUSES_S: (u64, u64) = (5, 20);
@@ -32,6 +34,8 @@ const SESSION_STATUS: u32 = 1409;
 const PASSWORD_CHANGED: u64 = 1;
 /// The `SessionStatus` for a new password that does not comply with the venue's policy.
 const PASSWORD_NOT_CHANGED: u64 = 3;
+/// The `SessionStatus` of a venue that takes no Logons at this time.
+const NOT_OPEN: u64 = 7;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Retry {
@@ -79,6 +83,34 @@ impl Setbacks {
     }
 }
 
+/// The refusals after which a venue may lock the account, from feature level 9.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Lockout {
+    /// How many Logons a Logout has refused since the last accepted one.
+    logouts: u64,
+    /// The cluster began at feature level 8, so its operators rely on that level's short pauses.
+    pub(super) is_ignored: bool,
+}
+
+impl Initiator {
+    /// The Logon that has just failed was answered with this message.
+    pub(super) fn note_logout(&mut self, name: IdentityName, answer: Message<'_>) {
+        if answer.kind() == "5" && answer.number(SESSION_STATUS) != Some(NOT_OPEN) {
+            self.revised.update(&name, |it| it.lockout.logouts += 1);
+        }
+    }
+
+    /// The refusals that lengthen the pause up to its maximum.
+    fn locking_refusals(&self, name: IdentityName, is_killing: bool) -> u64 {
+        let refusals = self.line(name).map_or(0, |line| line.retry.refusals);
+        match self.revised.get(&name) {
+            Some(it) if !it.lockout.is_ignored && !is_killing => it.lockout.logouts.min(refusals),
+            _ if self.has_level_8(name) => 0,
+            _ => refusals,
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum PasswordChange {
     /// The venue has accepted a Logon that asked for it, but may have ignored the request.
@@ -95,7 +127,13 @@ impl Line {
         self.retry.logged_on_at.map(|at| at + STABLE)
     }
 
-    fn pause(&self, is_killing: bool, has_level_8: bool) -> Duration {
+    /// Takes over a connection that has begun under the rules of feature level 6.
+    pub(super) fn continue_connection(&mut self, gap: Option<Gap>, now: Timestamp) {
+        self.retry.logged_on_at = Some(now);
+        self.inflow.highest = gap.map_or(0, |gap| gap.last);
+    }
+
+    fn pause(&self, is_killing: bool, locking_refusals: u64) -> Duration {
         let Self { terms, retry, .. } = self;
         let minimum = u64::from(terms.reconnect_min_s.unwrap_or(0));
         let grown = |(first, longest): (u64, u64), doublings: u64| {
@@ -107,7 +145,7 @@ impl Line {
             u64::from(terms.rate.is_some())
         } else if retry.is_hurried || is_killing && retry.refusals == 0 {
             1
-        } else if retry.refusals > 0 && has_level_8 {
+        } else if retry.refusals > 0 && locking_refusals == 0 {
             let (first, further) = LOGON_PAUSES_S;
             if !is_killing && terms.reconnect_max_s.is_some_and(|it| u64::from(it) > further) {
                 grown(LOGON_PAUSES_S, retry.refusals - 1)
@@ -118,8 +156,9 @@ impl Line {
             }
         } else if retry.refusals > 0 {
             // A short `reconnect_max_s` must not lock the account.
-            let least = (REFUSAL_PAUSES_S.0 << (retry.refusals - 1).min(3)).min(FAILURE_PAUSES_S.1);
-            grown(REFUSAL_PAUSES_S, retry.refusals - 1).max(least)
+            let least =
+                (REFUSAL_PAUSES_S.0 << (locking_refusals - 1).min(3)).min(FAILURE_PAUSES_S.1);
+            grown(REFUSAL_PAUSES_S, locking_refusals - 1).max(least)
         } else {
             grown(FAILURE_PAUSES_S, (retry.failures - 1) / u64::from(terms.addresses.max(1)))
         };
@@ -192,7 +231,8 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn start_attempt(&mut self, can_wait: bool) -> bool {
         let Some(line) = self.line() else { return true };
         let is_killing = self.service.sessions().is_killing(self.name);
-        let pause = line.pause(is_killing, self.has_level_8());
+        let locking = self.service.sessions().initiator.locking_refusals(self.name, is_killing);
+        let pause = line.pause(is_killing, locking);
         let allowed_at = self.setbacks().next_logon_at(line.retry.is_hurried);
         let due_at = line.retry.ended_at.map(|at| at + pause).max(allowed_at);
         let left_ns = due_at.map_or(0, |at| at.0.saturating_sub(self.cx.time.0));
@@ -253,6 +293,11 @@ impl<A: Application> Turn<'_, '_, A> {
             }
             text => text.into_owned(),
         };
+        // An accepted Logon cannot restart the count, because the venue may still refuse that one.
+        if self.line().is_some_and(|line| line.retry.refusals == 0) {
+            let revised = &mut self.service.sessions().initiator.revised;
+            revised.update(&self.name, |it| it.lockout.logouts = 0);
+        }
         self.change_line(|line| {
             line.retry.refusals += 1;
             line.retry.was_too_low = text.contains("too low");
@@ -278,6 +323,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 line.retry.password = line.retry.earlier_password;
             });
             self.note_refusal(&text[..text.len().min(TEXT_BYTES_MAX)]);
+            self.service.sessions().initiator.note_logout(self.name, logout);
         }
     }
 

@@ -11,7 +11,7 @@ use super::initiator::Initiator;
 use super::queue::Priority;
 use super::turn::Turn;
 use super::{Application, Sessions};
-use crate::fix::outlet::{is_declared, is_new_order};
+use crate::fix::outlet::{is_declared, is_new_order, may_cancel};
 use crate::fix::terms::KIND_BYTES_MAX;
 use crate::service::IdentityName;
 use crate::service::fix_acceptor::OpenCancels;
@@ -65,10 +65,17 @@ impl Initiator {
         let is_doubted = self.is_unreconciled(name);
         let verdict = Verdict { is_counting: true, is_doubted, ..Verdict::new(now) };
         self.verdicts.update(&name, |stored| *stored = verdict);
+        self.forget_finished_sweep(name, now);
     }
 
     pub(super) fn drop_verdict(&mut self, name: IdentityName, now: Timestamp) {
         self.verdicts.update(&name, |stored| *stored = Verdict::new(now));
+        self.sweeps.remove(&name);
+    }
+
+    /// Whether the service has answered with a count.
+    pub(super) fn is_counted(&self, name: IdentityName) -> bool {
+        self.verdicts.get(&name).is_some_and(|verdict| verdict.open_orders.is_some())
     }
 
     /// Whether further messages of the venue can finish the command.
@@ -120,6 +127,7 @@ impl Initiator {
     pub(super) fn add_verdict(&self, open: &mut OpenCancels) {
         let Some(verdict) = self.verdicts.get(&open.party) else { return };
         open.is_unreconciled = self.is_unreconciled(open.party);
+        open.is_only_accepted = self.is_only_accepted(open.party);
         open.undeclared_type = verdict.undeclared;
         if let Some(count) = verdict.open_orders {
             open.is_counted_by_service = true;
@@ -131,9 +139,12 @@ impl Initiator {
 
 impl Sessions {
     /// The service sends a message that is treated as an order. From `cancel_orders`, it may be meant to
-    /// cancel, unless it is a new order, such as one that closes a position.
+    /// cancel, unless the standard gives its type another meaning.
     pub(super) fn note_undeclared(&mut self, name: IdentityName, kind: &[u8]) {
-        if !is_new_order(kind) && self.control(name).is_cancelling {
+        if is_new_order(kind) || !self.control(name).is_cancelling {
+            return;
+        }
+        if may_cancel(kind) || !self.initiator.has_level_9(name) {
             let padded = core::array::from_fn(|at| kind.get(at).copied().unwrap_or(0));
             self.initiator.verdicts.update(&name, |verdict| verdict.undeclared = Some(padded));
         }

@@ -1,8 +1,8 @@
 //! Passes operators' entries for FIX sessions and the starts of terms to the service, and copies its sessions.
 
 use super::State;
-use crate::service::Service;
-use crate::service::fix_acceptor::{Copier, Operation, Table};
+use crate::service::fix_acceptor::{Copier, FixAcceptor, Operation, Table};
+use crate::service::{Context, Service};
 use quorate_base::frame::levels::Capability;
 use quorate_base::types::{ClientSequence, SessionId};
 
@@ -26,13 +26,16 @@ impl<S: Service> State<S> {
         self.stop_if_undecided();
     }
 
-    /// This has no effect before a gateway has used the requests of feature level 6.
+    /// Runs a hook of the FIX sessions, if the service has any.
     #[cold]
-    pub(super) fn start_term_of_fix_sessions(&mut self) {
+    pub(super) fn call_fix_sessions(
+        &mut self,
+        hook: impl FnOnce(&mut dyn FixAcceptor, &Context<'_>),
+    ) {
         let context = self.context(SessionId(0), ClientSequence(0));
         if let Some(acceptor) = self.service.as_fix_acceptor() {
             self.effects.get_mut().begin();
-            acceptor.start_term(&context.with(&self.effects).publishing(&self.output));
+            hook(acceptor, &context.with(&self.effects).publishing(&self.output));
             self.effects.get_mut().keep();
             self.stop_if_undecided();
         }

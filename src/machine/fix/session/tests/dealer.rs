@@ -106,7 +106,8 @@ impl Dealer {
         let key = answer.number(tag::ORDER_ID)?;
         let order = *self.orders.get(&key)?;
         let named = answer.number(tag::ORIG_CL_ORD_ID);
-        let is_unknown = answer.number(tag::CXL_REJ_RESPONSE_TO) == Some(1);
+        let is_unknown = answer.number(tag::CXL_REJ_RESPONSE_TO) == Some(1)
+            && answer.text(tag::ORD_STATUS) != Some("3");
         match (answer.text(tag::EXEC_TYPE), order.replacement) {
             (Some("4"), _) => _ = self.orders.remove(&key),
             (Some("5"), Some(id)) if answer.number(tag::CL_ORD_ID) == Some(id) => {

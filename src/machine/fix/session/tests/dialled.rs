@@ -34,6 +34,8 @@ use quorate_base::types::{Nanos, SessionId, Timestamp};
 const LEVEL_6: Range<u64> = 0..120;
 const LEVEL_7: Range<u64> = 120..240;
 const LEVEL_8: Range<u64> = 240..280;
+/// These begin at the level that the seed modulo 3 selects, and are upgraded while connected.
+const LEVEL_9: Range<u64> = 2000..2030;
 const STEPS: u32 = 400;
 const RECORDS_MAX: usize = 3000;
 const AGE_MAX_NS: u64 = 2 * Nanos::SECOND;
@@ -274,6 +276,8 @@ struct World<'a> {
     terms: DialTerms,
     /// The request for the right to dial.
     claim: Request,
+    /// The same from feature level 9, if the run will be upgraded.
+    upgraded_claim: Option<Request>,
     /// The type and the time of each message of the firm. The index is its `ClOrdID`.
     sent: Vec<(&'static str, Timestamp)>,
     written: BTreeSet<u64>,
@@ -291,7 +295,13 @@ impl<'a> World<'a> {
     fn new(seed: u64, totals: &'a mut Totals) -> Self {
         let mut rng = Rng::new(seed);
         let mut cluster = Lossy::<Firm>::new();
-        let has_line = seed >= LEVEL_7.start;
+        let level = match seed {
+            _ if seed >= LEVEL_9.start => 6 + seed % 3,
+            _ if seed >= LEVEL_8.start => 8,
+            _ if seed >= LEVEL_7.start => 7,
+            _ => 6,
+        };
+        let has_line = level >= 7;
         let habits = if has_line { Habits::draw(&mut rng) } else { Habits::default() };
         let line = LineTerms {
             rate: habits.rate,
@@ -308,18 +318,17 @@ impl<'a> World<'a> {
             order_age_max_ns: AGE_MAX_NS,
             states_next_expected: rng.one_in(4),
         };
+        let venue_terms = VenueTerms { cancel_types: vec!["U4".into()] };
+        let acquire = Request::Acquire(terms.clone(), line, venue_terms);
         Self {
             trader: cluster.apply(|it| it.open(Some("trader"))),
             cluster,
             gateways: Vec::new(),
             venue: Venue::new(seed.is_multiple_of(2), habits),
             socket: None,
-            claim: if seed >= LEVEL_8.start {
-                Request::Acquire(
-                    terms.clone(),
-                    line,
-                    VenueTerms { cancel_types: vec!["U4".into()] },
-                )
+            upgraded_claim: (seed >= LEVEL_9.start).then(|| acquire.clone()),
+            claim: if level == 8 {
+                acquire
             } else if has_line {
                 Request::Claim(terms.clone(), line)
             } else {
@@ -340,13 +349,27 @@ impl<'a> World<'a> {
     fn run(mut self) -> Result<(), String> {
         self.recover()?;
         self.cluster.replicate();
-        for _ in 0..STEPS {
+        for step in 0..STEPS {
+            if step == STEPS / 4 {
+                self.finalize();
+            }
             self.step();
         }
         self.cluster.apply(|it| it.restart().unwrap());
         self.operate(Action::Resume);
         self.recover()?;
         self.check()
+    }
+
+    /// Switches to level 9. Each connected gateway then states its settings.
+    fn finalize(&mut self) {
+        let Some(claim) = self.upgraded_claim.take() else { return };
+        self.cluster.apply(|it| it.raise_level(9));
+        for gateway in self.gateways.iter_mut().filter(|it| it.is_alive && it.outlet.is_some()) {
+            gateway.commands.push_back(claim.clone());
+        }
+        self.claim = claim;
+        self.cluster.replicate();
     }
 
     fn step(&mut self) {
@@ -413,7 +436,7 @@ impl<'a> World<'a> {
     }
 
     fn has_line(&self) -> bool {
-        !matches!(self.claim, Request::Dial(_))
+        self.cluster.state().sessions.initiator.line(venue()).is_some()
     }
 
     /// Whether the connected gateway has passed on a message that the cluster cannot apply yet.
@@ -815,6 +838,12 @@ fn checker_finds_planted_bugs_of_the_initiator() {
         let found = result.unwrap_err();
         assert!(found.contains(expected), "{found}");
     }
+}
+
+#[test]
+fn connection_that_outlives_an_upgrade_loses_nothing_in_silence() {
+    let totals = simulate(LEVEL_9, None).unwrap();
+    assert!(totals.filled >= 100, "{totals:?}");
 }
 
 #[test]

@@ -2,7 +2,9 @@
 
 mod level_7;
 mod level_8;
+mod level_9;
 mod logons;
+mod matrices;
 
 use core::time::Duration;
 

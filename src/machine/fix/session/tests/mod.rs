@@ -9,6 +9,7 @@ mod dealer;
 mod dialled;
 mod initiator;
 mod lossy;
+mod matrices;
 mod peer;
 mod venue;
 mod world;

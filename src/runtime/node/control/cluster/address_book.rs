@@ -8,7 +8,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER};
+use quorate_base::frame::levels::{
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+};
 use quorate_base::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{ControlToCore, Wake};
@@ -24,7 +26,7 @@ use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLI
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// The markers of feature levels 1 and up, each written once the log uses its level. An older
 /// release refuses a data directory with an unknown file.
-pub(crate) const LEVEL_MARKERS: [&str; 8] = [
+pub(crate) const LEVEL_MARKERS: [&str; 9] = [
     "needs-newer-quorate-feature-level-1",
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
@@ -33,9 +35,10 @@ pub(crate) const LEVEL_MARKERS: [&str; 8] = [
     LEVEL_6_MARKER,
     LEVEL_7_MARKER,
     LEVEL_8_MARKER,
+    LEVEL_9_MARKER,
 ];
 /// Written when an operator finalizes the upgrade, before the log gets the switch to the newest level.
-pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-8";
+pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-9";
 /// Marker files and folders that a data directory may hold, in addition to [`crate::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     quorate_journal::output::OUTPUT_FOLDER,
@@ -51,10 +54,12 @@ pub const MARKER_NAMES: &[&str] = &[
     LEVEL_MARKERS[5],
     LEVEL_MARKERS[6],
     LEVEL_MARKERS[7],
-    // Written by releases 0.1.3 to 0.1.5. They are no request for a later level.
+    LEVEL_MARKERS[8],
+    // Written by releases 0.1.3 to 0.1.6. They are no request for a later level.
     "needs-newer-quorate-finalizing-level-5",
     "needs-newer-quorate-finalizing-level-6",
     "needs-newer-quorate-finalizing-level-7",
+    "needs-newer-quorate-finalizing-level-8",
     FINALIZING_MARKER,
     UNAPPLIED_NAME,
     PAUSE_NAME,

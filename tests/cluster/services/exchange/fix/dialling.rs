@@ -235,6 +235,34 @@ fn kill_after_a_power_cut_cancels_the_orders_of_a_mass_status() {
 }
 
 #[test]
+fn router_releases_a_forgotten_order_and_does_not_trade_on_a_position_that_may_be_wrong() {
+    let port = Port::new();
+    let keys = format!("connect = '{}'\nreset_on_logon = true", port.address());
+    let mut firm = Firm::open(1, &["group.durability.leader=memory"], &keys);
+    firm.group.take_snapshots();
+    firm.group.kill(0);
+    fs::remove_dir_all(firm.group.hot(0)).unwrap();
+    firm.start_node(0);
+    let _gateway = firm.gateway("first");
+    let (mut venue, _) = port.accept(1);
+    venue.send("A", ANSWER);
+    let request = next(&mut venue);
+    let listed =
+        format!("150=I|39=0|55=ACME|54=1|14=0|151=5|584={}", value(&request, "584").unwrap());
+    venue.send("8", &format!("11=7|{listed}|911=1"));
+    firm.wait_for_book([0, 5, 0]);
+    assert_eq!(firm.order("Buy", 1), None);
+
+    firm.run(&["send"], r#"{"Position": {"symbol": "ACME", "shares": 990}}"#).unwrap();
+    firm.run(&["fix", "reconciled", "venue"], "").unwrap();
+    let mut cancel = firm.in_background(&["fix", "cancel", "venue", "--wait", "60"]);
+    let request = next(&mut venue);
+    venue.send("9", &format!("11={}|41=7|39=8|434=1|102=1", value(&request, "11").unwrap()));
+    assert!(cancel.0.wait().unwrap().success());
+    assert!(firm.order("Buy", 11).is_none() && firm.order("Buy", 10).is_some());
+}
+
+#[test]
 fn long_or_invalid_message_is_delivered_or_reported_and_blocks_nothing() {
     let port = Port::new();
     let firm = Firm::open(

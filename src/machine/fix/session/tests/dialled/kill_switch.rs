@@ -10,9 +10,11 @@ use super::{Command, STEPS, Totals, World, venue};
 use crate::fix::PlantedBug;
 use crate::service::fix_acceptor::Action;
 
-const SEEDS: Range<u64> = 1000..1016;
+const SEEDS: Range<u64> = 1000..1010;
 /// The search for a planted bug ends at its first finding.
 const PLANTED_SEEDS: Range<u64> = 1000..1100;
+/// A seed this much higher runs at feature level 9, with a venue that plays the order state matrices.
+const TO_LEVEL_9: u64 = 2000;
 
 /// How often the interesting cases have occurred.
 #[derive(Debug, Default)]
@@ -30,7 +32,9 @@ impl World<'_> {
     }
 
     fn run_dealer(mut self, style: Style, reached: &mut Reached) -> Result<(), String> {
-        self.venue.book = Some(Book::default());
+        let has_level_9 = self.upgraded_claim.is_some();
+        self.venue.book = Some(if has_level_9 { Book::with_scenarios() } else { Book::default() });
+        self.finalize();
         self.execute(self.trader, Command::Deal(style));
         self.recover()?;
         self.cluster.replicate();
@@ -90,7 +94,12 @@ fn simulate(style: Style, bug: Option<PlantedBug>) -> Result<Reached, String> {
     PLANTED.set(bug);
     let mut reached = Reached::default();
     let seeds = if bug.is_some() { PLANTED_SEEDS } else { SEEDS };
-    for seed in seeds {
+    let offsets: &[u64] = match bug {
+        None => &[0, TO_LEVEL_9],
+        Some(PlantedBug::GuessAnswers) => &[TO_LEVEL_9],
+        Some(_) => &[0],
+    };
+    for seed in seeds.flat_map(|seed| offsets.iter().map(move |offset| seed + offset)) {
         let result = World::new(seed, &mut Totals::default()).run_dealer(style, &mut reached);
         result.map_err(|why| format!("seed {seed}, {style:?}: {why}"))?;
     }
@@ -114,6 +123,7 @@ fn checker_finds_a_success_without_evidence() {
         (Style::Counting, PlantedBug::ForgetLoss),
         (Style::Cautious, PlantedBug::TrustUnknownOrder),
         (Style::Trusting, PlantedBug::TrustUnknownOrder),
+        (Style::Cautious, PlantedBug::GuessAnswers),
     ] {
         let found = simulate(style, Some(bug)).err().unwrap_or_default();
         assert!(found.contains("is live after a success"), "{bug:?}: {found}");

@@ -15,7 +15,7 @@ fn line(rate: Option<u32>, cancel_types: &[&str]) -> Line {
 }
 
 impl Line {
-    fn reconnect_with(&mut self, cancel_types: &[&str]) {
+    pub(super) fn reconnect_with(&mut self, cancel_types: &[&str]) {
         let cancel_types = cancel_types.iter().map(|&it| it.to_owned()).collect();
         self.level_8 = Some(VenueTerms { cancel_types });
         self.request(Request::Disconnect);
@@ -23,7 +23,7 @@ impl Line {
         self.receive_next("35=A");
     }
 
-    fn receive_next(&mut self, text: &str) -> String {
+    pub(super) fn receive_next(&mut self, text: &str) -> String {
         let number = self.cluster.state().sessions.next_inbound(venue());
         self.receive(&format!("{text}|34={number}"))
     }
@@ -34,20 +34,20 @@ impl Line {
         self.receive_next(&format!("35=0|112={id}"));
     }
 
-    fn tell(&mut self, command: &Command) {
+    pub(super) fn tell(&mut self, command: &Command) {
         assert!(self.cluster.execute(self.gateway, command).is_ok());
     }
 
-    fn has_succeeded(&mut self) -> bool {
+    pub(super) fn has_succeeded(&mut self) -> bool {
         self.cluster.fix_session(venue()).unwrap().last.1 == Ending::Done
     }
 
-    fn has_sent_logout(&self) -> bool {
+    pub(super) fn has_sent_logout(&self) -> bool {
         let mut sent = self.cluster.messages().iter().filter_map(|it| Stored::read(&it.bytes));
         sent.next_back().is_some_and(|it| it.kind == b"5")
     }
 
-    fn shown(&self) -> OpenCancels {
+    pub(super) fn shown(&self) -> OpenCancels {
         self.cluster.state().sessions.initiator.open_cancels(venue()).unwrap()
     }
 
@@ -55,7 +55,7 @@ impl Line {
         self.cluster.state().returned.get()
     }
 
-    fn end_both_orders(&mut self) {
+    pub(super) fn end_both_orders(&mut self) {
         self.receive_next("35=8|11=x|41=a|39=4");
         self.receive_next("35=8|11=y|41=b|39=4");
     }
