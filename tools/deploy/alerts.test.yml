@@ -690,6 +690,23 @@ tests:
             exp_annotations:
               summary: "FIX messages of ALICE may be lost. Reconcile its orders."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixmessageslost"
+  - name: FixUnreconciled, which a stale node or a service that reconciles at once does not raise
+    interval: 10s
+    input_series:
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x60}
+      - {series: 'quorate_ready{job="quorate",instance="b"}', values: 0x60}
+      - {series: 'quorate_fix_session_unreconciled{job="quorate",instance="a",identity="cme"}', values: 1x60}
+      - {series: 'quorate_fix_session_unreconciled{job="quorate",instance="a",identity="ice"}', values: 1x6 0x54}
+      - {series: 'quorate_fix_session_unreconciled{job="quorate",instance="b",identity="ice"}', values: 1x60}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QuorateFixUnreconciled}
+      - eval_time: 4m
+        alertname: QuorateFixUnreconciled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, identity: cme}
+            exp_annotations:
+              summary: "cme may have live orders that the cluster has lost."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixunreconciled"
   - name: FixBacklog, which a connection or a stale node does not raise
     interval: 10s
     input_series:

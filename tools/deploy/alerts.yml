@@ -380,6 +380,15 @@ groups:
         annotations:
           summary: "FIX messages of {{ $labels.counterparty }} may be lost. Reconcile its orders."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixmessageslost"
+      - alert: QuorateFixUnreconciled
+        expr: >
+          max by (job, identity) (quorate_fix_session_unreconciled == 1
+          and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.identity }} may have live orders that the cluster has lost."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixunreconciled"
       # It leaves out a counterparty that is suspended, that the cluster's gateways no longer list, or whose schedule is closed.
       - alert: QuorateFixBacklog
         expr: >
