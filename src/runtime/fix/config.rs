@@ -177,9 +177,9 @@ pub struct Counterparty {
     /// The `HeartBtInt`, from 1 to 3,600.
     /// Default: `30`.
     pub heartbeat_s: Option<u32>,
-    /// The longest pause before an attempt to connect, up to 3,600. A value below 20 does not apply to
-    /// failed Logons.
-    /// Default: `30`, or `20` after a failed Logon.
+    /// The longest pause before an attempt to connect, up to 3,600. Failed Logons keep a pause of 20 to
+    /// 30 seconds in any case.
+    /// Default: By the cause.
     // Manual: fix-protocol.md#the-retry-clock
     pub reconnect_max_s: Option<u32>,
     /// The shortest pause before an attempt, from 1 to 3,600.

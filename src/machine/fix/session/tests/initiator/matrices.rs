@@ -92,6 +92,10 @@ impl Run {
             format!("35=9|{ids}|39=8|434=1|102=1")
         };
         self.line.receive_next(&text);
+        // The standard has every replace request answered, also if the order has ended first.
+        for id in self.replacements.iter().filter(|id| is_cancelled && **id != named) {
+            self.line.receive_next(&format!("35=9|11={id}|41={named}|39=4|434=2|102=0"));
+        }
         is_cancelled
     }
 
