@@ -12,7 +12,7 @@ pub(crate) mod offline;
 pub(crate) mod report;
 pub(crate) mod start_deadline;
 pub(crate) mod store;
-mod table;
+pub(crate) mod table;
 pub(crate) mod trial;
 
 /// The running executable, even after an upgrade has replaced its file.

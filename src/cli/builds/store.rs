@@ -9,6 +9,7 @@
 //! previous/NAME    the one before it
 //! boot             the boot in which a start may try the installed build, unless it is marked as serving
 //! tried            the installed file that was tried last; only `restart` tries it again
+//! halted           the installed file that has halted the node in its trial; it counts as tried
 //! declined         the installed file from which an operator has rolled back
 //! failure          why the build that is being tried has not served
 //! ```
@@ -24,12 +25,13 @@ use quorate_io::net::peer::Peer;
 
 use super::OWN_PROGRAM;
 use super::file::{edition, is_running, is_same_build};
-use super::table::{Event, Facts, Slot, State};
+use super::table::{Build, Event, Facts, Kept, Slot, State};
 
 pub(crate) const SERVING: &str = "serving";
 const PREVIOUS: &str = "previous";
 const BOOT: &str = "boot";
 const TRIED: &str = "tried";
+const HALTED: &str = "halted";
 const DECLINED: &str = "declined";
 const FAILURE: &str = "failure";
 /// Two crashes within this time may be the fault of the build.
@@ -125,15 +127,21 @@ impl Builds {
         }
     }
 
-    fn facts(&self) -> Facts {
+    /// `None` if none of the node's files has that build.
+    fn number(&self, path: &Path) -> Option<Build> {
         let files = [&self.installed, &self.replaced, &self.serving, &self.previous];
-        let build = |path: &Path| files.iter().position(|other| is_same_build(path, other));
+        files.iter().position(|other| is_same_build(path, other))
+    }
+
+    fn facts(&self) -> Facts {
+        let build = |path: &Path| self.number(path);
         Facts {
             installed: build(&self.installed),
             replaced: build(&self.replaced),
             serving: build(&self.serving),
             previous: build(&self.previous),
             is_tried: self.names_installed(TRIED),
+            has_halted: self.names_installed(HALTED),
             is_declined: self.is_declined(),
         }
     }
@@ -145,6 +153,11 @@ impl Builds {
             Slot::Previous => self.previous.as_path(),
             Slot::Replaced => self.replaced.as_path(),
         })
+    }
+
+    /// What to keep when the running build is installed.
+    pub(crate) fn kept_by_install(&self) -> Kept {
+        self.facts().kept_by_install(self.number(Path::new(OWN_PROGRAM)).unwrap_or(Build::MAX))
     }
 
     /// Refuses a release before 0.1.5 that root has yet to put back, because it cannot run as a copy.
@@ -227,6 +240,12 @@ impl Builds {
         self.record_failure(why)
     }
 
+    /// A build that halts may have damaged the node's data. The earlier build then fails too, and
+    /// that must not clear the installed one of the blame.
+    pub(super) fn record_halt(&self) -> io::Result<()> {
+        self.mark_installed(HALTED)
+    }
+
     pub(super) fn record_failure(&self, why: &str) -> io::Result<()> {
         self.write(FAILURE, why)
     }
@@ -237,7 +256,7 @@ impl Builds {
         Some(why)
     }
 
-    /// Lets the next start try the installed build again.
+    /// Lets the next start try the installed build again, unless that has halted.
     pub(crate) fn forget_trial(&self) {
         self.take_failure();
         let _ = fs::remove_file(self.directory.join(TRIED)); // `restart` tries it in any case

@@ -32,8 +32,19 @@ pub(super) enum Event {
     RollBack,
 }
 
+/// The build that `install` keeps for `install --roll-back`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Kept {
+    /// The one that it has kept before.
+    Unchanged,
+    /// The one that it replaces.
+    Outgoing,
+    /// The one that it installs.
+    Incoming,
+}
+
 /// What the files say. `None` is a missing file.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Facts {
     pub(super) installed: Option<Build>,
     /// The program that `install` has replaced.
@@ -41,6 +52,8 @@ pub(super) struct Facts {
     pub(super) serving: Option<Build>,
     pub(super) previous: Option<Build>,
     pub(super) is_tried: bool,
+    /// The installed build has halted its node during its trial.
+    pub(super) has_halted: bool,
     pub(super) is_declined: bool,
 }
 
@@ -50,7 +63,7 @@ impl Facts {
             State::Declined
         } else if self.serving.is_none() || self.serving == self.installed {
             State::Serving
-        } else if self.is_tried || self.installed.is_none() {
+        } else if self.is_tried || self.has_halted || self.installed.is_none() {
             State::Tried
         } else {
             State::Staged
@@ -72,6 +85,19 @@ impl Facts {
         }
     }
 
+    /// `install --roll-back` must lead to the same build as a roll-back of the node.
+    pub(super) fn kept_by_install(self, incoming: Build) -> Kept {
+        let has_no_copy = self.serving.is_none() && self.replaced.is_none();
+        if (Self { installed: Some(incoming), ..self }).is_put_back() {
+            Kept::Incoming
+        } else if self.serving == self.installed || has_no_copy {
+            Kept::Outgoing
+        } else {
+            // A build that was only staged, or was rolled back, is none to go back to.
+            Kept::Unchanged
+        }
+    }
+
     /// Whether root has installed the earlier build again. Going further back would undo two installations.
     fn is_put_back(self) -> bool {
         self.installed.is_some() && [self.previous, self.replaced].contains(&self.installed)
@@ -84,6 +110,9 @@ impl Facts {
         found.map(|(slot, _)| slot)
     }
 }
+
+#[cfg(test)]
+mod sequences;
 
 #[cfg(test)]
 mod tests {
@@ -113,6 +142,7 @@ mod tests {
                 serving: build(2),
                 previous: build(3),
                 is_tried: mark == "tried",
+                has_halted: false,
                 is_declined: mark == "declined",
             };
             let select = |event| match facts.select(event) {

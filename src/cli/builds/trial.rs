@@ -104,9 +104,10 @@ pub(crate) fn watch(
 }
 
 /// Executes the last build that served. Returns only if that is impossible.
-pub(crate) fn go_back(builds: &Builds, why: &str) {
+pub(crate) fn go_back(builds: &Builds, why: &str, has_halted: bool) {
+    let halt = if has_halted { builds.record_halt() } else { Ok(()) };
     // Without this record, the two builds would execute each other forever.
-    match builds.reject_installed(why) {
+    match builds.reject_installed(why).and(halt) {
         Ok(()) => complain(&execute(&builds.serving, Duration::ZERO)),
         Err(error) => complain(&format_args!("cannot record that this build has failed: {error}")),
     }

@@ -87,7 +87,8 @@ pub(crate) fn run(
     let stop = Arc::new(AtomicBool::new(false));
     let settings = args.config.settings()?;
     quorate_data::local_node::require_files(&settings)?;
-    let start = Start { args, builds: builds.clone(), failure, stop: Arc::clone(&stop) };
+    let start =
+        Start { args, builds: builds.clone(), failure: failure.clone(), stop: Arc::clone(&stop) };
     let outcome = serve(start, &settings, program, handler, messages);
     if let Some(builds) = &builds {
         builds.allow_trial();
@@ -99,13 +100,17 @@ pub(crate) fn run(
         Err(failure) => Some(failure.to_string()),
     };
     if let Some(why) = why.filter(|_| !stop.load(Ordering::Acquire)) {
+        // A new build's failure comes first, because it may be the cause of this one.
+        let why = failure
+            .map_or_else(|| why.clone(), |first| format!("{first}; that one fails too: {why}"));
+        // Before the node goes back, because the earlier build may not get far enough to report it.
+        last_failure::publish(&settings, &why);
         if let Some(builds) = &on_trial {
-            trial::go_back(builds, &why);
+            trial::go_back(builds, &why, matches!(outcome, Ok(EXIT_FAILURE)));
         } else if let Some(builds) = &builds {
             // The old build fails too, so the installed one was not at fault, and may be the fix.
             builds.forget_trial();
         }
-        last_failure::publish(&settings, &why);
     } else if let Some(builds) = &on_trial {
         builds.forget_trial();
     }

@@ -93,7 +93,7 @@ pub(super) fn install(host: &Host, words: &[OsString]) -> Outcome {
         // The edge refuses a secret that its group can read. Its unit makes the directory read-only.
         host.write(&layout.file(flag), &content, access(Some(USER), 0o600))?;
     }
-    replaced::keep(host, &[], &layout.program())?;
+    replaced::keep(host, &[], &layout.program(), &build)?;
     let is_new_build = host.write(&layout.program(), &build, Access::PROGRAM)?;
     let is_new_unit =
         host.write(&layout.unit_file(), unit(&edge, &layout, &written).as_bytes(), Access::PUBLIC)?;

@@ -180,7 +180,7 @@ fn source(host: &Host, file: &Path, moves: bool) -> PathBuf {
 /// Puts this build at `path`. Returns whether it has replaced another.
 fn stage(host: &Host, nodes: &[Node], path: &Path, build: &[u8]) -> Result<bool, Failure> {
     let had_program = host.path(path).exists();
-    replaced::keep(host, nodes, path)?;
+    replaced::keep(host, nodes, path, build)?;
     let is_replaced = host.write(path, build, Access::PROGRAM)? && had_program;
     // The installed program itself only updates the units.
     if node::is_same_file(Path::new(OWN_PROGRAM), &host.path(path)) {

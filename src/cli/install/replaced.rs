@@ -19,6 +19,7 @@ use crate::builds::candidate::Candidate;
 use crate::builds::description::check_stored_level;
 use crate::builds::file::{is_running, is_same_build};
 use crate::builds::store::Builds;
+use crate::builds::table::Kept;
 use crate::failure::{Failure, Outcome, print_line};
 
 /// A second copy of a release that keeps no builds, which later installations leave alone.
@@ -28,27 +29,30 @@ pub(super) fn earlier_release(program: &Path) -> PathBuf {
     path.into()
 }
 
-/// Keeps `program` before this build takes its place. `nodes` run it, and an edge's has none.
-pub(super) fn keep(host: &Host, nodes: &[Node], program: &Path) -> Result<(), Failure> {
+/// Keeps a way back before `build`, the running one, takes the place of `program`. `nodes` run that
+/// program, and an edge's has none.
+pub(super) fn keep(
+    host: &Host,
+    nodes: &[Node],
+    program: &Path,
+    build: &[u8],
+) -> Result<(), Failure> {
     let path = host.path(program);
     if !path.exists() || is_running(&path) {
         return Ok(());
     }
-    let kept = layout::replaced(program);
     let predates = nodes.iter().any(|node| units::predates_builds(host, &node.name));
-    let all: Vec<_> = nodes.iter().filter_map(|node| Builds::of(&host.path(&node.file))).collect();
-    // A build that was only staged, or was rolled back, is none to go back to.
-    let serves = |builds: &Builds| {
-        is_same_build(&path, &builds.serving)
-            || !(builds.serving.exists() || host.path(&kept).exists())
-    };
     if predates {
         copy(host, program, &earlier_release(program))?;
     }
-    if predates || all.is_empty() || all.iter().any(serves) {
-        copy(host, program, &kept)?;
+    let all = nodes.iter().filter_map(|node| Builds::of(&host.path(&node.file)));
+    let choice = all.map(|builds| builds.kept_by_install()).max().filter(|_| !predates);
+    let kept = layout::replaced(program);
+    match choice.unwrap_or(Kept::Outgoing) {
+        Kept::Unchanged => Ok(()),
+        Kept::Outgoing => copy(host, program, &kept),
+        Kept::Incoming => host.write(&kept, build, Access::PROGRAM).map(drop),
     }
-    Ok(())
 }
 
 fn copy(host: &Host, from: &Path, to: &Path) -> Result<(), Failure> {

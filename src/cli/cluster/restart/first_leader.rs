@@ -45,7 +45,8 @@ impl Restart<'_> {
     /// Returns false if the node may not lead.
     pub(super) fn prove(&self, tested: &MemberRow) -> Result<bool, Failure> {
         let node = tested.node;
-        let why = match self.lead(tested) {
+        let mut has_led = false;
+        let why = match self.lead(tested, &mut has_led) {
             Ok(true) => {
                 self.say(&format!("node {node} has led with the new build"));
                 return Ok(true);
@@ -54,8 +55,12 @@ impl Restart<'_> {
             Err(why) => why,
         };
         let why = escape::text(&why);
-        let failure =
+        let mut failure =
             Failure::refused(format!("the new build has failed as leader on node {node}: {why}"));
+        if has_led {
+            failure =
+                failure.hint("it has led, so clients may have received its replies; check them");
+        }
         // A build that has not served yet is replaced when its unit starts again.
         let now = self.answering(node);
         let is_back = |now: MemberRow| match build(&now).zip(build(tested)) {
@@ -75,7 +80,7 @@ impl Restart<'_> {
 
     /// Waits until the node has committed an entry as leader, and is still synced some time later.
     /// With automatic takeover, it may have lost the leadership by then.
-    fn lead(&self, tested: &MemberRow) -> Result<bool, String> {
+    fn lead(&self, tested: &MemberRow, has_led: &mut bool) -> Result<bool, String> {
         let timeout = Duration::from_secs(self.args.wait).clamp(SETTLE_TIMEOUT, LEAD_TIMEOUT);
         let begin = Instant::now();
         let mut transfer_at = begin;
@@ -89,6 +94,10 @@ impl Restart<'_> {
                 continue;
             };
             let now = row(&table, tested.node).map_err(Failure::into_message)?;
+            *has_led |= table.leader == Some(now.node);
+            if let Some(failure) = now.restart.as_ref().and_then(|it| it.failure.clone()) {
+                return Err(failure);
+            }
             if instance(now).is_some() && instance(now) != instance(tested) {
                 return Err("its process has ended; see its events and its journal".to_owned());
             }
