@@ -90,7 +90,7 @@ impl Voter {
             self.controller.handle(self.now, Input::Sample(CoreStatus::of(&self.words)));
             self.controller.handle(self.now, Input::Tick);
             self.settle()?;
-            black_box(self.controller.next_step(self.now));
+            black_box(self.controller.next_step().map(|step| step.to_string()));
             let (wire, rest) = ControlDatagram::read_from_prefix(bytes).ok()?;
             if let Some(datagram) = decode(self.repaired(wire).as_bytes()) {
                 let _ = self.controller.receive(self.now, address(datagram.sender()), &datagram);
@@ -182,6 +182,7 @@ fn settings() -> ControllerSettings {
         has_logged_members: false,
         wants_snapshot: false,
         primary_second_ns: Nanos::SECOND,
+        reboot_ns: Nanos::SECOND,
         primary_doublings: 0,
         constants: GroupConstants::from_fn(|_| 0),
         levels: FeatureLevels::new(OWN, NEWEST_LEVEL, |_| true, Mutants::NONE),

@@ -273,6 +273,14 @@ pub enum Mutant {
     StayOnBadDisk,
     /// A tie-breaker keeps its vote however long it is silent.
     KeepSilentTieBreaker,
+    /// A recovery waits for a designated primary that has lost its disk.
+    AwaitEmptyPrimary,
+    /// A node that still has the log of another history makes a restored cluster finalize its upgrade.
+    FinalizeFromOldLog,
+    /// The commands from before an upgrade are shown as one.
+    CountFromUpgrade,
+    /// A serving history ends for a plan from the future.
+    TrustFuturePlan,
     /// A site takes over without copying the newest log of its members.
     TakeOverUnsynced,
     /// A node enters the next phase of a key rotation without the members' reports.
@@ -426,6 +434,10 @@ impl Mutant {
         (Self::NeverFailBack, "never-fail-back", &["failback"]),
         (Self::StayOnBadDisk, "stay-on-bad-disk", &["bad_disk"]),
         (Self::KeepSilentTieBreaker, "keep-silent-tie-breaker", &["tie_breaker"]),
+        (Self::AwaitEmptyPrimary, "await-empty-primary", &["advice"]),
+        (Self::FinalizeFromOldLog, "finalize-from-old-log", &["advice"]),
+        (Self::CountFromUpgrade, "count-from-upgrade", &["accepted_loss"]),
+        (Self::TrustFuturePlan, "trust-future-plan", &["accepted_loss"]),
         (Self::TakeOverUnsynced, "take-over-unsynced", &["lost_in_silence"]),
         (Self::RotateUnheard, "rotate-unheard", &["key_rotation"]),
         (Self::IgnoreSuspension, "ignore-suspension", &["held_names"]),

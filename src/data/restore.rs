@@ -359,7 +359,7 @@ fn confirm(
             }
             (_, moves) => restore_plan::print(out, plan, job.from, &settings.node.data_dir, moves)?,
         }
-        sequel.print(out, plan.restoring.as_new_group)
+        sequel.print(out, plan.restoring.as_new_group, plan.undone.ends_with_stop)
     })
 }
 

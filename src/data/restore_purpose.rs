@@ -92,7 +92,12 @@ impl Sequel {
     }
 
     /// Prints the end of the plan.
-    pub(super) fn print(&self, out: &mut dyn Write, is_new_cluster: bool) -> io::Result<()> {
+    pub(super) fn print(
+        &self,
+        out: &mut dyn Write,
+        is_new_cluster: bool,
+        was_stopped: bool,
+    ) -> io::Result<()> {
         if !matches!(self, Self::Follows(_)) {
             writeln!(out, "holds      {HOLD_NOTICE}")?;
         }
@@ -116,14 +121,25 @@ impl Sequel {
                     };
                     writeln!(out, "overwrites node {node}, which holds {theirs}")?;
                 }
-                let silent = peers.silent_majority();
+                let now = jiff::Timestamp::now();
                 writeln!(
                     out,
-                    "{}{}\nThe cluster loses every later entry, including those that these \
+                    "gives up   the later commands until {now:.0}, by the clock of this host"
+                )?;
+                let silent = peers.silent_majority();
+                let about_silent = if was_stopped && !silent.is_empty() {
+                    format!(
+                        "\nThe log ends with a cluster stop. Start the voters {silent:?} only once this \
+                         node leads.\n"
+                    )
+                } else {
+                    majority_warning(&silent) + &fencing_step(&silent)
+                };
+                writeln!(
+                    out,
+                    "{about_silent}\nThe cluster loses every later entry, including those that these \
                      sources lack. The other nodes move\nthem to quarantine/ when they hear this \
-                     one. It commits alone until they have caught up.",
-                    majority_warning(&silent),
-                    fencing_step(&silent)
+                     one. It commits alone until they have caught up."
                 )
             }
             Self::Open => writeln!(

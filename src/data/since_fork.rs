@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
 use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::recovery::{NOT_COMPARED, is_current};
+use quorate_runtime::admin::forks::NOT_COMPARED;
+use quorate_runtime::admin::status::Histories;
 use quorate_runtime::node::giving_up::plan_rejoin;
 use quorate_runtime::node::recovery::peers::Peers;
 
@@ -19,16 +20,19 @@ use crate::set_aside::OldData;
 const COMPARE_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Asks a running node that has met another history.
+/// The sentences of a running node that has met another history. A node that has just started
+/// needs a moment to compare the logs, so this waits for that.
 pub fn of_running(node: Admin<'_>, deadline: &Deadline) -> Vec<String> {
-    let mut forks = Vec::new();
-    let ask = || {
-        forks = node.status().map(|status| status.histories.since_fork).unwrap_or_default();
-        forks.iter().any(|it| is_current(it))
+    let mut histories = Histories::default();
+    let has_compared = || {
+        histories = node.status().map(|status| status.histories).unwrap_or_default();
+        histories.forks.iter().any(|fork| fork.is_current)
     };
-    // Below feature level 8 no answer comes, and that must not use up `--wait`.
-    deadline.excluding(|| deadline.poll_at_most(COMPARE_TIME, POLL_INTERVAL, ask));
-    if forks.is_empty() { vec![NOT_COMPARED.to_owned()] } else { forks }
+    // Logs below feature level 8 are never compared, and that must not use up `--wait`.
+    deadline.excluding(|| deadline.poll_at_most(COMPARE_TIME, POLL_INTERVAL, has_compared));
+    // An older release sends only the sentences.
+    let sentences = histories.since_fork;
+    if sentences.is_empty() { vec![NOT_COMPARED.to_owned()] } else { sentences }
 }
 
 /// Compares the data that a backup would replace. `None` if there is none, or it has not forked.

@@ -215,6 +215,7 @@ fn controller_settings<M, V, S: Service>(
         heartbeat_ns: settings.heartbeat_ns,
         members: Changes::new(settings.node, settings.list, ListInForce::default()),
         primary_second_ns: settings.primary_second_ns,
+        reboot_ns: settings.reboot_ns,
         primary_doublings: settings.primary_doublings,
         constants: settings.constants(state.service().name()),
         levels: settings.levels(markers, state),

@@ -68,6 +68,8 @@ pub struct NodeSettings {
     pub start_wait_ns: u64,
     /// The length of one second of a designated primary's wait, ns.
     pub primary_second_ns: u64,
+    /// How long a tie-breaker that nobody can replace may be silent before it loses its vote, ns.
+    pub reboot_ns: u64,
     /// How often failed attempts to continue alone have doubled that wait.
     pub primary_doublings: u32,
     pub session_timeout_ns: (u64, u64),

@@ -10,7 +10,7 @@ pub fn staleness(controller: &Controller) -> Option<Stale> {
     if histories.has_diverged() {
         return Some(Stale::Diverged);
     }
-    if let Some(why) = controller.superseded() {
+    if let Some(why) = controller.history().superseded() {
         return Some(Stale::Superseded(why));
     }
     match histories.rival() {

@@ -122,6 +122,14 @@ pub struct Findings {
     pub is_named: bool,
 }
 
+impl Findings {
+    /// Whether a take-over or an overwrite has given up the other's commands, whenever they were taken.
+    #[must_use]
+    pub fn is_given_up_at_any_time(&self) -> bool {
+        self.given_up_until == Some(FOREVER)
+    }
+}
+
 /// The core's answer when control shows it another history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Compared {

@@ -26,11 +26,7 @@
 //!   is durable before the node responds).
 //! * The core learns the feature level for a new log before the request to lead.
 
-mod advice;
-mod histories;
-mod meetings;
 mod peers;
-mod precedence;
 mod requests;
 mod sites;
 mod tie_breakers;
@@ -38,10 +34,10 @@ mod tie_breakers;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
-pub use self::advice::{Advice, Incomplete};
-pub use self::histories::{Resistance, Surplus};
 pub use self::peers::Admission;
 pub use self::requests::{ClusterStopRefusal, Resolved};
+pub use crate::history::arbiter::{Resistance, Surplus};
+pub use crate::history::next_step::{Advice, Incomplete};
 
 use self::peers::Addresses;
 use crate::admission::{GroupConstants, PeerValidator};
@@ -53,18 +49,18 @@ use crate::cluster::skips::Skips;
 use crate::cluster::stop::{Closing, Ending, Surroundings};
 use crate::datagram::Datagram;
 use crate::election::{self, CoreStatus, Election, ElectionSettings};
-use crate::event::{CatchUpFailure, Event};
 use crate::forced_recovery::ancestry::Ancestry;
 use crate::forced_recovery::discards::Discards;
 use crate::forced_recovery::former_voters;
 use crate::forced_recovery::online::Order;
 use crate::forced_recovery::overwrite::{Modes, Overwrite};
+use crate::forced_recovery::precedence::Activity;
 use crate::forced_recovery::survivor::Recovery;
-use crate::history::meetings::Meetings;
-use crate::history::stance::{Cue, Stance};
+use crate::history::arbiter::{Arbiter, HistoryUpdate, HistoryView, NodeState};
+use crate::history::next_step::NextStep;
 use crate::membership::changes::{ChangeOutput, Changes};
 use crate::message::{Envelope, VoterStatus};
-use crate::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
+use crate::monitor::disk::{DiskSample, DiskSettings, DiskState, DiskWatch};
 use crate::monitor::histories::Histories;
 use crate::monitor::intake::IntakeLimiter;
 use crate::monitor::lag::Lags;
@@ -75,15 +71,13 @@ use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::sites::progress::Progress;
 use crate::sites::switch::Switch;
 use quorate_base::frame::levels::{
-    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, NAMES_LEVEL, SERVICE_LEVEL,
+    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NAMES_LEVEL, SERVICE_LEVEL,
 };
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
-use quorate_base::link::{
-    ControlToCore, CoreToControl, ListInForce, ListRequest, Shared, TransferNotice, TransferRefusal,
-};
+use quorate_base::link::{ControlToCore, CoreToControl, ListInForce, ListRequest, Shared};
 use quorate_base::mutants::Mutants;
-use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Sequence};
+use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Sequence, Timestamp};
 
 /// Longest time between two ticks, ns. Only deadlines that must be sharper are tracked.
 const TICK_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -103,6 +97,8 @@ pub struct ControllerSettings {
     pub primary_second_ns: u64,
     /// How often failed attempts have doubled that wait. They count until the cluster has a leader.
     pub primary_doublings: u32,
+    /// How long a tie-breaker that nobody can replace may be silent before it loses its vote, ns.
+    pub reboot_ns: u64,
     pub constants: GroupConstants,
     pub levels: FeatureLevels,
     /// The service versions that this build can run.
@@ -124,6 +120,8 @@ pub enum Input<'a> {
     Addresses(&'a MemberList),
     /// A cycle begins, with this sample of the core's status.
     Sample(CoreStatus),
+    /// What this node's wall clock shows.
+    WallTime(Timestamp),
     /// How long the core has been at its current work.
     Stall(CoreSample),
     Core(CoreToControl),
@@ -143,7 +141,6 @@ pub enum Input<'a> {
 }
 
 /// The state machines of one node's control thread.
-#[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct Controller {
     own: NodeId,
     shared: Shared,
@@ -178,17 +175,9 @@ pub struct Controller {
     take_over_syncs: u8,
     disk: DiskWatch,
     view: View,
-    histories: Histories,
-    ancestry: Ancestry,
-    meetings: Meetings,
-    stance: Stance,
+    arbiter: Arbiter,
     discards: Discards,
-    /// The core's last refusal of a transfer was because the source's log does not continue its own.
-    has_refused_log: bool,
-    incomplete_report_at: Nanos,
-    rival_report_at: Option<Nanos>,
-    /// The last [`ControlToCore::RefuseReads`], so that only a change is sent.
-    core_refuses_reads: bool,
+    reboot_ns: u64,
     primary_second_ns: u64,
     primary_doublings: u32,
     few_voters_report_at: Nanos,
@@ -207,7 +196,6 @@ impl Controller {
         version_reports.hear(own, Some(settings.service_versions));
         let mut election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
         election.set_was_set_aside(settings.modes.was_set_aside);
-        let histories = Histories::new(leader_timeout_ns, settings.modes.activity);
         let mut controller = Self {
             own,
             shared,
@@ -237,15 +225,15 @@ impl Controller {
             take_over_syncs: 0,
             disk: DiskWatch::new(settings.disk),
             view: View::new(now),
-            meetings: Meetings::new(histories.memory_ns()),
-            histories,
-            stance: Stance::new(settings.modes.wait),
+            arbiter: Arbiter::new(
+                own,
+                leader_timeout_ns,
+                &settings.modes,
+                settings.ancestry,
+                mutants,
+            ),
             discards: Discards::new(settings.modes.unreported),
-            has_refused_log: false,
-            incomplete_report_at: Nanos(0),
-            rival_report_at: None,
-            ancestry: settings.ancestry,
-            core_refuses_reads: false,
+            reboot_ns: settings.reboot_ns,
             primary_second_ns: settings.primary_second_ns,
             primary_doublings: settings.primary_doublings,
             few_voters_report_at: Nanos(0),
@@ -254,7 +242,7 @@ impl Controller {
             has_stopped: false,
             mutants,
         };
-        controller.cue(&Cue::Time(now));
+        controller.update_history().await_verdicts();
         controller.election.set_never_bootstraps(settings.modes.never_bootstraps);
         controller.catch_up.set_wants_snapshot(settings.wants_snapshot);
         controller.members.number_from(seed);
@@ -268,6 +256,7 @@ impl Controller {
             Input::Members(list) => self.adopt_members(now, list),
             Input::Addresses(list) => self.addresses.locate(list),
             Input::Sample(status) => self.sample(now, status),
+            Input::WallTime(time) => self.arbiter.set_wall_time(time),
             Input::Stall(core) => self.report_stall(now, core),
             Input::Core(notification) => self.on_core(now, notification),
             Input::CatchUp(input) => self.catch_up.handle(now, input),
@@ -285,7 +274,8 @@ impl Controller {
 
     /// Keeps this node from campaigning until a leader, if there is one, has had time to announce itself.
     pub fn listen_for_leader(&mut self) {
-        self.cue(&Cue::Listen { until: self.now.plus(self.election.announcements_ns()) });
+        let duration_ns = self.election.announcements_ns();
+        self.update_history().listen(duration_ns);
     }
 
     /// The next output, if any.
@@ -343,7 +333,7 @@ impl Controller {
     }
 
     fn sample(&mut self, now: Nanos, status: CoreStatus) {
-        self.await_verdicts(now);
+        self.update_history().await_verdicts();
         self.disk.look(now, DiskSample::of(self.shared.words()));
         self.election.set_disk(now, self.disk.state());
         while let Some(event) = self.disk.poll() {
@@ -364,16 +354,12 @@ impl Controller {
         self.cluster_stop.on_core(&notification);
         self.skips.on_core(&notification);
         self.overwrite.on_core(&notification);
-        self.histories.on_core(&notification);
+        self.arbiter.on_core(&notification);
         match notification {
             CoreToControl::Weighed(progress) => {
                 self.members.weighed(&progress, |node| self.election.is_present(node));
             }
             CoreToControl::Lane(progress) => {
-                // Other notices can follow the refusal before the catch-up's failure is polled.
-                if let TransferNotice::Refuses { why, .. } = progress {
-                    self.has_refused_log = why == TransferRefusal::Log;
-                }
                 self.catch_up.handle(now, CatchUpInput::Core(progress));
             }
             CoreToControl::Fenced { leadership, .. } => {
@@ -388,12 +374,15 @@ impl Controller {
             }
             CoreToControl::LimitRaised { id, to, .. } => self.limits.raised(id, to),
             CoreToControl::AwaitsEvents { wait_ns } => self.cluster_stop.postpone(now, wait_ns),
-            CoreToControl::Succeeded(succession) => self.ancestry.add(succession),
             CoreToControl::Entered { .. } => {
                 self.primary_doublings = 0;
                 self.catch_up.note_leader();
             }
-            CoreToControl::HistoryCompared(answer) => self.on_compared(now, answer),
+            CoreToControl::HistoryCompared(answer) => {
+                for (node, datagram) in self.update_history().on_compared(answer) {
+                    self.send(node, &datagram);
+                }
+            }
             CoreToControl::ApplyStopped(_) => self.request_stop(Stop::CannotApply),
             _ => {}
         }
@@ -424,7 +413,7 @@ impl Controller {
         // A returning member may report its divergence only after the stop has begun.
         if self.cluster_stop.is_under_way() {
             for node in self.left_out_of_stop(now) {
-                if self.histories.apart(now, node).is_some() {
+                if self.histories().apart(now, node).is_some() {
                     self.stop_without(node);
                 }
             }
@@ -457,19 +446,16 @@ impl Controller {
 
     fn tick_forced_recovery(&mut self, now: Nanos) {
         self.overwrite.tick(now, &self.election, &self.view);
-        self.tick_history(now);
+        self.update_history().tick();
+        if self.levels.in_use() >= LEVEL_7
+            && let Some(leader) = self.history().speaks_for().filter(|leader| *leader != self.own)
+            && let Some(report) = self.discards.due(now)
+        {
+            self.send(leader, &Datagram::Discard(self.own, report));
+        }
         self.remind_removed(now);
-        self.report_incomplete(now);
-        let (from, leadership) = (self.own, self.election.promised());
-        let led = self.view.quorum().then_some(leadership.generation);
-        if let Some(report) = self.histories.tick(now, led) {
-            self.outputs.report(report);
-        }
-        // A diverged node has its own report.
-        let why = self.superseded().filter(|_| !self.histories.has_diverged());
-        if let Some(report) = self.histories.report_superseded(now, why) {
-            self.outputs.report(report);
-        }
+        let from = self.own;
+        let leadership = self.election.promised();
         for (node, message) in self.recovery.questions(now, self.members.list()) {
             self.send_envelope(node, Envelope { from, leadership, message });
         }
@@ -569,7 +555,7 @@ impl Controller {
             // The others are stored again later, or their action is dropped.
             _ if !durable => {}
             Record::FeatureLevel(level) => self.levels.marker_stored(level),
-            Record::Wait(wait) => self.stance.on_stored(wait),
+            Record::Wait(wait) => self.arbiter.on_wait_stored(wait),
             Record::DiscardReported => {}
             Record::Finalizing => self.levels.finalizing_marker_stored(),
             Record::PauseConfirmed(_) => self.skips.pause_stored(),
@@ -627,20 +613,26 @@ impl Controller {
                 self.election.handle(self.now, election::Input::Pulled(complete));
             }
             CatchUpOutput::Event(event) => {
-                // A restore can end a term with entries of its own, which the search cannot see.
-                if let Event::CatchUpFailed { from, why: CatchUpFailure::Refused } = event
-                    && self.election.is_led_by(from)
-                    && self.has_refused_log
-                    && (self.election.superseded_by().is_some() || self.election.is_copying())
-                {
-                    self.histories.diverge();
+                if self.arbiter.on_catch_up(&event, &self.election) {
                     self.overwrite.on_unusable_log();
                 }
                 self.overwrite.on_catch_up(&event);
-                self.histories.on_catch_up(&event);
                 self.outputs.report(Report::Event(event));
             }
         }
+    }
+
+    fn update_history(&mut self) -> HistoryUpdate<'_> {
+        let node = NodeState {
+            now: self.now,
+            members: &self.members,
+            overwrite: &self.overwrite,
+            view: &self.view,
+            words: self.shared.words(),
+            is_behind: self.catch_up.is_behind(),
+            is_removed: self.is_removed(),
+        };
+        self.arbiter.update(&mut self.election, &mut self.outputs, node)
     }
 
     fn request_stop(&mut self, stop: Stop) {
@@ -717,7 +709,44 @@ impl Controller {
 
     #[must_use]
     pub const fn histories(&self) -> &Histories {
-        &self.histories
+        self.arbiter.histories()
+    }
+
+    #[must_use]
+    pub fn history(&self) -> HistoryView<'_> {
+        let node = NodeState {
+            now: self.now,
+            members: &self.members,
+            overwrite: &self.overwrite,
+            view: &self.view,
+            words: self.shared.words(),
+            is_behind: self.catch_up.is_behind(),
+            is_removed: self.is_removed(),
+        };
+        self.arbiter.view(&self.election, node)
+    }
+
+    /// `None` if the cluster needs no operator, as far as this node can tell.
+    #[must_use]
+    pub fn next_step(&self) -> Option<NextStep> {
+        self.history().next_step(|promotion| self.follower_needed_for_quorum(promotion))
+    }
+
+    /// Whether this node can restart itself, which a recovery or a discard needs while it runs.
+    #[must_use]
+    pub fn can_restart(&self) -> bool {
+        self.overwrite.modes().supervised && self.election.disk() < DiskState::Full
+    }
+
+    /// The state for the next controller of this process.
+    #[must_use]
+    pub fn modes(&self) -> Modes {
+        let activity = match self.order {
+            Some(Order::Recover { .. } | Order::Overwrite { .. }) => Activity::Serving,
+            Some(Order::Discard { .. }) => Activity::Starting,
+            None => self.histories().activity(),
+        };
+        Modes { activity, seen: self.history().known_logs(), ..self.overwrite.modes() }
     }
 
     #[must_use]

@@ -23,6 +23,7 @@ use quorate_base::frame::levels::OUTPUT_LEVEL;
 use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Superseded;
 use quorate_base::limits::NODES_MAX;
+use quorate_base::mutants::Mutant;
 use quorate_base::types::{Generation, Nanos, NodeId, Sequence};
 
 /// Least time between two answers to a node that is removed or in another history, ns.
@@ -126,7 +127,7 @@ impl Controller {
                 }
             }
             Datagram::History(node, ref statement) => {
-                self.on_statement((node, from), is_listed, statement);
+                self.update_history().on_statement((node, from), is_listed, statement);
             }
             Datagram::Discard(..)
             | Datagram::IntakeLimit(..)
@@ -166,23 +167,16 @@ impl Controller {
                 self.levels.record_instance(now, node, &envelope.message);
             }
             self.limits.record_instance(node, &envelope.message);
-            // Before the other checks, because two histories may differ in their settings and releases too.
-            let diverged = sender.notice.is_some_and(|notice| notice.diverged);
-            self.histories.hear(
-                now,
-                self.election.promised().generation,
-                &envelope,
-                diverged,
-                sender.history,
-            );
         }
-        self.meet(from, &envelope, sender, is_genuine);
+        // Before the other checks, because two histories may differ in their settings and releases too.
+        let is_compatible = self.validator.constants().difference(&sender.constants).is_none();
+        self.update_history().on_message(from, &envelope, sender, is_genuine, is_compatible);
         if let Some(release) = sender.release.filter(|_| is_genuine) {
             self.levels.record(node, release.feature_level, release.finalizing);
             self.version_reports.hear(node, release.service_versions);
         }
         if let Err(refused) = self.validator.admit(&envelope, &sender.constants, is_genuine) {
-            self.answer_outsider(now, &envelope, from, self.has_removed(node));
+            self.answer_outsider(now, &envelope, from, self.history().has_removed(node));
             if is_genuine {
                 self.election.handle(now, Input::Refused(node));
             }
@@ -191,9 +185,9 @@ impl Controller {
             }
             return Admission::Rejected;
         }
-        self.yield_to_peer(now, &envelope, sender);
+        self.update_history().yield_to_peer(&envelope, sender);
         self.answer_outsider(now, &envelope, from, false);
-        if self.protects_restore(now, &envelope, sender) {
+        if self.update_history().protects_restore(&envelope, sender) {
             return Admission::Consumed;
         }
         if !self.levels.admit(node, &mut self.outputs) {
@@ -233,7 +227,8 @@ impl Controller {
         is_removed: bool,
     ) {
         let node = envelope.from;
-        let theirs = self.other_generation(envelope).filter(|_| self.speaks_for().is_some());
+        let theirs =
+            self.other_generation(envelope).filter(|_| self.history().speaks_for().is_some());
         let Some(due) = self.addresses.notice_at.get_mut(usize::from(node.0)) else { return };
         if now < *due || (theirs.is_none() && !is_removed) {
             return;
@@ -262,15 +257,17 @@ impl Controller {
         for member in list.all() {
             let at = SocketAddr::from(member.control);
             let is_reused = self.addresses.members.members().any(|it| it.control == member.control);
-            if self.has_removed(member.node()) && !is_reused && !at.ip().is_unspecified() {
-                let theirs = self.histories.encountered(now, member.node()).map(|it| it.generation);
-                self.send_gone(member.node(), at, theirs.or(self.ancestry.last_replaced()));
+            if self.history().has_removed(member.node()) && !is_reused && !at.ip().is_unspecified()
+            {
+                let theirs = self.history().generation_of_removed(member.node());
+                self.send_gone(member.node(), at, theirs);
             }
         }
     }
 
     fn send_gone(&mut self, node: NodeId, at: SocketAddr, theirs: Option<Generation>) {
-        let list = if self.has_removed(node) { self.members.sequence() } else { Sequence(0) };
+        let list =
+            if self.history().has_removed(node) { self.members.sequence() } else { Sequence(0) };
         let message = Message::Gone { list };
         let envelope = Envelope { from: self.own, leadership: self.election.promised(), message };
         self.outputs.push(Output::Send(at, self.datagram(node, envelope, theirs)));
@@ -294,12 +291,10 @@ impl Controller {
         let leader = envelope.from;
         let generation = envelope.leadership.generation;
         let leads = matches!(envelope.message, Message::Lead { .. });
-        let lacks_facts = self.meetings.lacks_facts(leader);
-        // In a contest, no leader announces itself.
-        let opposes = self.meetings.is_judged(leader) && (leads || self.stance.contests());
+        let history = self.history();
         let situation = Situation {
-            calls: if lacks_facts { leads } else { opposes },
-            may_discard: lacks_facts || self.meetings.may_discard_for(leader, generation),
+            calls: history.is_opposed_by(leader, leads),
+            may_discard: history.may_discard_for(leader, generation),
             now,
             list: self.members.list(),
             election: &self.election,
@@ -330,35 +325,39 @@ impl Controller {
     }
 
     pub(super) fn send_envelope(&mut self, to: NodeId, envelope: Envelope) {
-        let theirs = self.histories.encountered(self.now, to).map(|it| it.generation);
+        let theirs = self.histories().encountered(self.now, to).map(|it| it.generation);
         let datagram = self.datagram(to, envelope, theirs);
         // A leadership can end before its announcement is sent. Without a notice, the receiver would
         // take this node for an old release.
-        if self.speaks_for().is_some() || !matches!(envelope.message, Message::Lead { .. }) {
+        if self.history().speaks_for().is_some()
+            || !matches!(envelope.message, Message::Lead { .. })
+        {
             self.send(to, &datagram);
         }
     }
 
     /// `theirs` is the generation of the receiver, if that is known to be another.
     fn datagram(&self, to: NodeId, envelope: Envelope, theirs: Option<Generation>) -> Datagram {
+        let history = self.history();
+        // This node's marker may be from the history that it is about to give up. A cluster that was
+        // restored to a point before the finalization must first make it discard that history.
+        let is_marker_foreign =
+            history.has_log_of_other_generation() && !self.mutants.has(Mutant::FinalizeFromOldLog);
         let release = Release {
             feature_level: self.levels.supported(),
             service_versions: Some(self.service_versions),
-            finalizing: self.levels.has_finalizing_marker(self.own),
+            finalizing: self.levels.has_finalizing_marker(self.own) && !is_marker_foreign,
         };
         let sender = Sender {
             constants: *self.validator.constants(),
             skipped: self.skips.count(),
-            history: self.history_notice(to, theirs),
-            // A new leader's log can be empty when the core looks, and have the facts a moment later.
-            // A follower may not have reached the entry with which they begin.
-            may_have_facts: self.meetings.without_facts() != Some(envelope.leadership.generation)
-                || self.trails_leader(self.now),
+            history: history.history_notice(to, theirs),
+            may_have_facts: history.may_have_facts(envelope.leadership.generation),
             release: Some(release),
             notice: Some(Notice {
-                diverged: self.histories.has_diverged()
-                    || matches!(self.superseded(), Some(Superseded::Restored { .. })),
-                idle: self.histories.activity() < Activity::Serving,
+                diverged: self.histories().has_diverged()
+                    || matches!(history.superseded(), Some(Superseded::Restored { .. })),
+                idle: self.histories().activity() < Activity::Serving,
                 ..self.overwrite.notice(self.members.list(), to)
             }),
         };

@@ -1,13 +1,13 @@
 //! What an operator, or the driver on its behalf, can ask of the controller. A request that is
 //! accepted takes effect through later outputs.
 
-use super::Controller;
+use super::{Controller, Surplus};
 use crate::cluster::feature_level::Obstacle;
 use crate::cluster::limits::{Limit, LimitRefusal};
 use crate::cluster::service_version::VersionRefusal;
 use crate::cluster::skip::SkipRefusal;
 use crate::election::{CoreStatus, NotLeading, TransferRefusal};
-use crate::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_voter};
+use crate::forced_recovery::online::{Conflict, Order, Refusal, Request, Survivor, is_only_voter};
 use crate::forced_recovery::rules::{OverrideRefusal, as_survivor, next_generation};
 use crate::forced_recovery::survivor::Plan;
 use crate::membership::changes::{Changes, MembershipChange};
@@ -165,7 +165,7 @@ impl Controller {
         let is_reduced =
             self.election.promised().generation.counter > 1 || is_only_voter(list, self.own);
         let is_left_out = |member: &&ListedMember| {
-            self.histories.apart(now, member.node()).is_some()
+            self.histories().apart(now, member.node()).is_some()
                 || (is_reduced && !member.is_voter() && !self.election.is_present(member.node()))
         };
         list.members().filter(is_left_out).map(ListedMember::node).collect()
@@ -220,18 +220,18 @@ impl Controller {
             always_follower: self.overwrite.modes().always_follower,
             has_marks: self.levels.in_use() >= OUTPUT_LEVEL,
         };
-        let contests = self.stance.contests();
+        let contests = self.history().contests();
         let plan =
             self.recovery.plan(now, self.members.list(), &survivor, contests, request, random)?;
         if plan.is_some() {
-            self.spares_healthy_history(now, request)?;
+            self.spares_healthy_history(request)?;
         }
         Ok(plan)
     }
 
     /// The poll misses a history whose leader is not on this node's list, or is just being elected.
-    fn spares_healthy_history(&self, now: Nanos, request: Request) -> Result<(), Refusal> {
-        match self.meetings.healthy(now).find(|node| !self.has_removed(*node)) {
+    fn spares_healthy_history(&self, request: Request) -> Result<(), Refusal> {
+        match self.history().healthy_rival() {
             Some(node) if !request.overwrite => Err(OverrideRefusal::Astray(node).into()),
             _ => Ok(()),
         }
@@ -245,14 +245,28 @@ impl Controller {
         if tail != self.tail() {
             return Err(Refusal::LogChanged);
         }
-        self.spares_healthy_history(now, request)?;
-        let awaited = self.stance.wait().map(|wait| wait.theirs.generation);
-        let mut above = self.histories.highest().max(awaited.unwrap_or_default());
+        self.spares_healthy_history(request)?;
+        let mut above = self.history().highest_generation();
         if request.overwrite {
             // The others may have forced a generation without this node, and may not answer now.
             above = above.max(next_generation(self.election.promised().generation, 0));
         }
         self.order = Some(Order::Recover { by: by.to_owned(), request, tail, above });
+        self.recovery.restart_soon(now);
+        Ok(())
+    }
+
+    /// Discards the entries that keep this node from following, or with `all` its whole log. The
+    /// node then restarts, with an [`Order::Discard`].
+    pub fn discard(&mut self, now: Nanos, all: bool, by: &str) -> Result<(), Refusal> {
+        self.may_restart_for_order()?;
+        let Surplus::Found(conflict) = self.history().surplus() else {
+            return Err(Refusal::NoConflict);
+        };
+        let leader = self.history().leader_to_rejoin().ok_or(Refusal::NO_LEADER)?;
+        let is_widened = all && conflict == Conflict::ExtraEntries;
+        let conflict = if is_widened { Conflict::UnknownPoint } else { conflict };
+        self.order = Some(Order::Discard { leader, conflict, by: Some(by.to_owned()) });
         self.recovery.restart_soon(now);
         Ok(())
     }
@@ -265,7 +279,7 @@ impl Controller {
         self.may_restart_for_order()
     }
 
-    pub(super) fn may_restart_for_order(&self) -> Result<(), Refusal> {
+    fn may_restart_for_order(&self) -> Result<(), Refusal> {
         if !self.overwrite.modes().supervised {
             Err(Refusal::Unsupervised)
         } else if self.order.is_some() {

@@ -80,7 +80,7 @@ impl Controller {
     pub(super) fn recalled_logs(&self) -> Option<Seen> {
         let SiteEdit::Rejoin(site) = self.members.site_edit()? else { return None };
         let sites = self.members.list().sites()?;
-        Some(self.meetings.seen(|node| sites.of(node) == Some(site)))
+        Some(self.history().logs_of(|node| sites.of(node) == Some(site)))
     }
 
     pub(super) fn on_progress(&mut self, now: Nanos, from: NodeId, report: ProgressReport) {
@@ -145,7 +145,7 @@ impl Controller {
         let own = ProgressReport {
             generation: CoreStatus::of(words).recency.last.generation,
             applied: words.applied_sequence.load(Relaxed),
-            follows: self.view.quorum() && !self.histories.has_diverged(),
+            follows: self.view.quorum() && !self.histories().has_diverged(),
             cannot_write: self.disk.state() >= DiskState::Full,
             is_isolated: !self.site_progress.hears_majorities(
                 now,

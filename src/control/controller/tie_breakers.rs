@@ -14,10 +14,15 @@ impl Controller {
     fn votes(&self) -> Votes<'_, impl Fn(NodeId) -> Heard> {
         let founding_level = self.shared.words().founding_level.load(Relaxed);
         let never_silent = self.mutants.has(Mutant::KeepSilentTieBreaker);
-        Votes::new(self.members.list(), self.levels.in_use(), founding_level, move |node| Heard {
-            never_leads: self.overwrite.says_it_never_leads(node),
-            is_present: self.election.is_present(node),
-            silence_ns: if never_silent { 0 } else { self.election.silence_ns(self.now, node) },
+        Votes::new(self.members.list(), self.levels.in_use(), founding_level, move |node| {
+            let silence_ns =
+                if never_silent { 0 } else { self.election.silence_ns(self.now, node) };
+            Heard {
+                never_leads: self.overwrite.says_it_never_leads(node),
+                is_present: self.election.is_present(node),
+                silence_ns,
+                is_gone: silence_ns >= self.reboot_ns,
+            }
         })
     }
 

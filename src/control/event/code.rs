@@ -493,7 +493,7 @@ catalogue! {
         "The node no longer hears two leaders."
         "Check that one has stopped.",
     1422 HISTORY_SUPERSEDED Error
-        "Another history serves in place of this node's or contests it, and the node has not joined it. Repeated every minute."
+        "This node serves no clients, because other nodes have another history, and an operator must choose one. It keeps its entries. Repeated every minute."
         "Run `quorate status`, which shows what each side holds, and follow its line `next`.",
     1423 LOGS_INCOMPLETE Error
         "Every voter answers, but too few have a complete log to elect a leader. Repeated every minute."
@@ -502,7 +502,7 @@ catalogue! {
         "On the leader: a member has discarded entries in order to follow this history."
         "Print them on that member with `quorate log loss`, and reconcile them with the clients.",
     1425 RIVAL_HISTORY Error
-        "This history serves, but a node of another one has commands that it lacks, and that no recovery has given up. Repeated every minute."
+        "The cluster serves, but a waiting node has commands that the cluster lacks. Clients may have had replies to them, and no operator has accepted their loss. Repeated every minute."
         "Run `quorate status`, which shows what each side holds, and decide which history is the real one.",
     1460 SITE_SWITCH_BEGUN Info
         "A site switch has begun."

@@ -219,8 +219,9 @@ pub fn is_needed(
         let why = if astray { OverrideRefusal::Astray } else { OverrideRefusal::Led };
         return Err(why(*led));
     }
-    if let Some(primary) = list.pact().filter(|primary| primary.other == node) {
-        return Err(OverrideRefusal::Agreed(primary.alone));
+    let standing = |peer| said.iter().find(|(from, _)| *from == peer).map(|(_, it)| it.standing);
+    if let Some(primary) = awaited_primary(list, node, standing) {
+        return Err(OverrideRefusal::Agreed(primary));
     }
     let all = || said.iter().chain((!astray).then_some(&own));
     let of = |member: &Member| all().find(|(from, _)| *from == member.node).map(|(_, said)| *said);
@@ -234,6 +235,17 @@ pub fn is_needed(
         }
         _ => Ok(()),
     }
+}
+
+/// The designated primary, if it may have committed entries that `own` lacks. One that answers as
+/// stateless has lost them. `standing` has what a peer has answered.
+pub(crate) fn awaited_primary(
+    list: &MemberList,
+    own: NodeId,
+    standing: impl Fn(NodeId) -> Option<VoterStatus>,
+) -> Option<NodeId> {
+    let primary = list.pact().filter(|primary| primary.other == own)?.alone;
+    (standing(primary) != Some(VoterStatus::Stateless)).then_some(primary)
 }
 
 /// The answers that count for a recovery which ends a contest. The operator chooses against the

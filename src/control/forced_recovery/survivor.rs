@@ -3,7 +3,7 @@
 
 use crate::forced_recovery::online::{Refusal, Request, Survivor, recovery_list};
 use crate::forced_recovery::rules::without_contestants;
-use crate::message::{Envelope, Message, PreVoteReply};
+use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::link::Recency;
 use quorate_base::mutants::{Mutant, Mutants};
@@ -97,7 +97,10 @@ impl Recovery {
         }
         let answers =
             if self.mutants.has(Mutant::RecoverUnasked) { Vec::new() } else { poll.answers };
-        let counted = without_contestants(&answers, &survivor.pre_vote, contests);
+        let mut counted = without_contestants(&answers, &survivor.pre_vote, contests);
+        if self.mutants.has(Mutant::AwaitEmptyPrimary) && list.pact().is_some() {
+            counted.iter_mut().for_each(|(_, it)| it.standing = VoterStatus::Provisional);
+        }
         let members = recovery_list(list, survivor, &counted, request)?;
         let (token, log) = (format!("{random:016x}"), survivor.pre_vote.recency);
         let until = now.plus(PLAN_VALID_NS);

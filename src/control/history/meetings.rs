@@ -15,10 +15,11 @@ use super::statement::Statement;
 use crate::election::{Member, can_elect};
 use crate::message::{PreVoteReply, VoterStatus};
 use crate::monitor::disk::DiskState;
-use quorate_base::frame::history::{Compared, Findings, HistoryFacts, LastCommand, Seen, Summary};
+use quorate_base::frame::history::{Compared, HistoryFacts, LastCommand, Seen};
+use quorate_base::frame::levels::Capability;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{ControlToCore, Recency};
-use quorate_base::types::{Generation, Nanos, NodeId, Position};
+use quorate_base::types::{Generation, Nanos, NodeId, Position, Sequence};
 
 /// Time between two statements to one node.
 const REPEAT_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -43,6 +44,10 @@ pub struct Comparison {
     pub theirs: LastCommand,
     /// This many commands are known to be in both logs.
     pub shared: u64,
+    /// At most this many commands are only in this log.
+    pub only_own: u64,
+    /// At most this many commands are only in the other log.
+    pub only_theirs: u64,
     /// A plan in the other log has given up `own`.
     pub is_own_given_up: bool,
     /// A plan in this log has given up `theirs`.
@@ -50,15 +55,20 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    fn new(own: &Summary, findings: Findings, node: NodeId, theirs: &Statement) -> Self {
+    fn new(own: &Statement, node: NodeId, theirs: &Statement) -> Self {
+        let gives_up =
+            |one: &Statement, other: &Statement| one.side(other).gives_up(&other.side(one));
+        let shared = own.findings.shared.max(theirs.findings.shared);
         Self {
             node,
             generation: theirs.log.generation,
-            own: own.last,
+            own: own.log.last,
             theirs: theirs.log.last,
-            shared: findings.shared.max(theirs.findings.shared),
-            is_own_given_up: Some(own.last.time) <= theirs.findings.given_up_until,
-            is_theirs_given_up: Some(theirs.log.last.time) <= findings.given_up_until,
+            shared,
+            only_own: own.commands_after(shared),
+            only_theirs: theirs.commands_after(shared),
+            is_own_given_up: gives_up(theirs, own),
+            is_theirs_given_up: gives_up(own, theirs),
         }
     }
 
@@ -73,11 +83,24 @@ impl Comparison {
         self.theirs.id.number > self.shared && !self.is_theirs_given_up
     }
 
-    /// `None` unless the statement of `node` is about the log that has these facts.
+    /// For a stopped node, whose log has these facts and ends with `entry`. `None` unless the statement
+    /// of `node` is about that log.
     #[must_use]
-    pub fn of_answer(facts: &HistoryFacts, node: NodeId, theirs: &Statement) -> Option<Self> {
-        let own = facts.summary().filter(|own| own.key() == theirs.about)?;
-        Some(Self::new(&own, facts.about(&theirs.log), node, theirs))
+    pub fn of_answer(
+        facts: &HistoryFacts,
+        entry: Sequence,
+        founding_level: u64,
+        node: NodeId,
+        theirs: &Statement,
+    ) -> Option<Self> {
+        let own = Statement {
+            log: facts.summary().filter(|own| own.key() == theirs.about)?,
+            entry,
+            findings: facts.about(&theirs.log),
+            counts_all_commands: Capability::HistoryFacts.is_enabled_at(founding_level),
+            ..Statement::default()
+        };
+        Some(Self::new(&own, node, theirs))
     }
 }
 
@@ -239,8 +262,7 @@ impl Meetings {
         let (_, meeting) = self.open.iter_mut().find(|(peer, _)| *peer == question.peer)?;
         meeting.counts = theirs.counts;
         meeting.may_discard = has_stopped && may_discard(&own.side(&theirs), &theirs.side(own));
-        meeting.comparison =
-            Some(Comparison::new(&own.log, own.findings, question.peer.0, &theirs));
+        meeting.comparison = Some(Comparison::new(own, question.peer.0, &theirs));
         if let Some(last) = self.last.get_mut(usize::from(question.peer.0.0)) {
             *last = meeting.comparison.map(|it| (it, own.log.generation));
         }

@@ -2,12 +2,14 @@
 //!
 //! # Invariants
 //!
-//! * Only stored facts end a history. A restart erases `is_serving`, which can only make a side wait.
+//! * Only stored facts end a history. A restart erases `is_serving`, which can only make a side wait,
+//!   or end it for a plan that it has doubted.
 //! * Neither the length of a log nor the size of a generation's counter gives up a command.
 
 use core::cmp::{Ordering, Reverse};
 
 use quorate_base::frame::history::{Findings, Summary};
+use quorate_base::types::Timestamp;
 
 /// One of the two histories, with what it knows about the other.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -26,6 +28,8 @@ pub struct Side {
     pub has_taken_votes: bool,
     /// Its member list tells the other side's node to discard what conflicts.
     pub recalls: bool,
+    /// The result of [`doubts_plan`] for the other side's log.
+    pub doubts_plan: bool,
 }
 
 /// What a side does. It keeps the highest verdict that it has reached.
@@ -54,6 +58,15 @@ pub fn verdict(own: &Side, other: &Side) -> Verdict {
 #[must_use]
 pub fn may_discard(own: &Side, other: &Side) -> bool {
     other.recalls && (other.replaces(own) || other.holds(own))
+}
+
+/// Whether a side whose wall clock shows `now` cannot tell its commands from those that the plan of
+/// `other` has given up, because one of the two clocks is wrong.
+///
+/// Only a side that serves doubts. Repaired hosts often boot with a slow clock, and must not undo a restore.
+#[must_use]
+pub fn doubts_plan(is_serving: bool, now: Timestamp, other: &Summary) -> bool {
+    is_serving && other.planned > now
 }
 
 fn by_membership(own: &Side, other: &Side) -> Option<Verdict> {
@@ -110,7 +123,12 @@ fn by_service(own: &Side, other: &Side) -> Verdict {
 impl Side {
     /// Whether it has the later plan, and has given up the last command of `other`.
     fn replaces(&self, other: &Self) -> bool {
-        self.lateness() > other.lateness()
+        self.lateness() > other.lateness() && self.gives_up(other)
+    }
+
+    /// Whether one of its plans has given up the last command of `other`.
+    pub(super) fn gives_up(&self, other: &Self) -> bool {
+        (!other.doubts_plan || self.findings.is_given_up_at_any_time())
             && self.findings.given_up_until.is_some_and(|until| other.log.last.time <= until)
     }
 

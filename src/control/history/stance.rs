@@ -4,7 +4,8 @@
 //! operator who has stopped it. The end of a history is not stored here: the election durably enters
 //! the successor, and the voter status then keeps the node out.
 
-use crate::controller::{Advice, Surplus};
+use super::arbiter::Surplus;
+use super::next_step::Advice;
 use crate::election::{Permit, Right};
 use crate::output::Record;
 use quorate_base::frame::history::Seen;

@@ -37,6 +37,11 @@ pub struct Statement {
     pub(crate) is_serving: bool,
     pub(crate) has_removed: bool,
     pub(crate) recalls: bool,
+    pub(crate) doubts_plan: bool,
+    /// The sender's release reads `doubts_plan`.
+    pub(crate) heeds_doubts: bool,
+    /// The log had the facts from its first entry. After an upgrade, all earlier commands count as one.
+    pub(crate) counts_all_commands: bool,
 }
 
 impl Statement {
@@ -50,6 +55,16 @@ impl Statement {
     #[must_use]
     pub const fn is_healthy(&self) -> bool {
         self.counts && !self.contests
+    }
+
+    /// The most commands that the log can have after the first `shared` ones.
+    pub(crate) const fn commands_after(&self, shared: u64) -> u64 {
+        // A log that shares a command also shares all that came before the upgrade.
+        if shared > 0 || self.counts_all_commands || self.log.last.id.number == 0 {
+            self.log.last.id.number.saturating_sub(shared)
+        } else {
+            self.entry.0
+        }
     }
 
     pub(crate) const fn holding(&self) -> Holding {
@@ -66,11 +81,12 @@ impl Statement {
             has_removed: self.has_removed,
             has_taken_votes: 2 * remaining.count_ones() <= other.voters.0.count_ones(),
             recalls: self.recalls,
+            doubts_plan: self.doubts_plan,
         }
     }
 
     /// In the order of their bits.
-    const fn flags(&mut self) -> [&mut bool; 8] {
+    const fn flags(&mut self) -> [&mut bool; 11] {
         [
             &mut self.findings.is_named,
             &mut self.is_willing,
@@ -80,6 +96,9 @@ impl Statement {
             &mut self.is_serving,
             &mut self.has_removed,
             &mut self.recalls,
+            &mut self.doubts_plan,
+            &mut self.heeds_doubts,
+            &mut self.counts_all_commands,
         ]
     }
 

@@ -84,6 +84,8 @@ fn statement_crosses_the_wire() {
         voters: Nodes(0x8001),
         outvoted: Nodes(6),
         counts: true,
+        doubts_plan: true,
+        counts_all_commands: true,
         ..Statement::default()
     };
     for statement in [full, Statement { recalls: true, ..Statement::default() }] {
@@ -113,4 +115,13 @@ fn discard_needs_a_statement_that_gives_up_the_last_command_of_the_stopped_log()
         meetings.conclude(&question, &own, has_stopped);
         assert_eq!(meetings.may_discard_for(peer.0, theirs.log.generation), discards);
     }
+}
+
+#[test]
+fn commands_from_before_an_upgrade_are_counted_unless_both_logs_have_them() {
+    let upgraded = Statement { log: summary(0), entry: Sequence(2015), ..Statement::default() };
+    let number = upgraded.log.last.id.number;
+    assert_eq!(upgraded.commands_after(0), 2015);
+    assert_eq!(upgraded.commands_after(1), number - 1);
+    assert_eq!(Statement { counts_all_commands: true, ..upgraded }.commands_after(0), number);
 }

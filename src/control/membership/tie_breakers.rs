@@ -2,7 +2,8 @@
 //!
 //! Such nodes may all be lost together, and an election after a power loss needs every voter. So
 //! they are observers, except for one *tie-breaker* beside an even number of main voters, and the
-//! leader replaces a tie-breaker that is silent. Each step is an ordinary single-server change.
+//! leader replaces a tie-breaker that is silent. If it has no replacement, it first waits for as long
+//! as a reboot takes. Each step is an ordinary single-server change.
 //!
 //! A cluster that began without [`Capability::MarkedTieBreaker`] keeps its voters: as many such
 //! nodes vote as leave the main voters a majority. That ends when an operator promotes one as the
@@ -13,7 +14,7 @@ use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::types::{Nanos, NodeId};
 
-/// A tie-breaker that is silent for this long loses its vote, ns.
+/// A tie-breaker that is silent for this long gives its vote to a spare that answers, ns.
 const SILENCE_NS: u64 = 10 * Nanos::SECOND;
 
 /// What this node has heard from a member.
@@ -23,6 +24,8 @@ pub(crate) struct Heard {
     pub(crate) never_leads: Option<bool>,
     pub(crate) is_present: bool,
     pub(crate) silence_ns: u64,
+    /// It has been silent for longer than a reboot takes.
+    pub(crate) is_gone: bool,
 }
 
 /// A change of one member's vote or marks.
@@ -109,8 +112,11 @@ impl<'a, H: Fn(NodeId) -> Heard> Votes<'a, H> {
     fn towards_one(&self) -> Option<Adjustment> {
         let wanted = usize::from(self.main_voters().is_multiple_of(2));
         if let Some(member) = self.most_dispensable() {
-            let is_silent = self.heard(member).silence_ns >= SILENCE_NS;
-            if is_silent || self.slave_voters().count() > wanted {
+            let heard = self.heard(member);
+            // Without its vote and without a spare's, the loss of a main node would stop the cluster
+            // even after the tie-breaker has returned.
+            let is_replaced = heard.silence_ns >= SILENCE_NS && self.spares().next().is_some();
+            if heard.is_gone || is_replaced || self.slave_voters().count() > wanted {
                 return Some(Adjustment::spare(member, ListedMember::TIE_BREAKER));
             }
             if !is_marked(member) {

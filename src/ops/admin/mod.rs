@@ -8,6 +8,7 @@ pub mod client;
 #[cfg(feature = "main")]
 pub mod deadline;
 pub mod fix_sessions;
+pub mod forks;
 pub mod forward;
 pub mod group;
 pub mod health_socket;

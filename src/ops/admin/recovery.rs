@@ -4,12 +4,10 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use quorate_base::frame::history::LastCommand;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::link::Recency;
 use quorate_base::text::escape;
 use quorate_base::types::{NodeId, Timestamp};
-use quorate_control::history::meetings::Comparison;
 use quorate_control::message::PreVoteReply;
 
 /// The argument of `recover plan`.
@@ -137,56 +135,6 @@ impl PlannedMember {
 #[must_use]
 pub fn time_text(time: Timestamp) -> String {
     format!("{:.3}", jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default())
-}
-
-/// Stands for a comparison if a log is unreadable or below feature level 8, or a node does not answer.
-pub const NOT_COMPARED: &str =
-    "either side may have taken commands that the other lacks; the logs could not be compared";
-
-/// Ends a comparison with a node that has fallen silent.
-const OUTDATED: &str = "; that was at their last contact, and either side may have more now";
-
-/// Whether a line of `since_fork` comes from a node that still answers.
-#[must_use]
-pub fn is_current(fork: &str) -> bool {
-    fork != NOT_COMPARED && !fork.ends_with(OUTDATED)
-}
-
-/// Stands for the comparisons while no node of another history answers. It is never empty.
-pub fn outdated_forks(last: &[Comparison]) -> Vec<String> {
-    if last.is_empty() {
-        return vec![NOT_COMPARED.to_owned()];
-    }
-    last.iter().map(|it| comparison_text(it) + OUTDATED).collect()
-}
-
-/// Says what each side holds since the fork. A log forgets old terms, so the numbers are upper bounds.
-pub fn comparison_text(comparison: &Comparison) -> String {
-    let Comparison { node, generation, own, theirs, shared, .. } = comparison;
-    let note = |is_given_up| if is_given_up { ", which a recovery has given up" } else { "" };
-    let text = |last: &LastCommand, fate: &str| match last.id.number.saturating_sub(*shared) {
-        0 => "no command of its own".to_owned(),
-        1 => format!("1 command of its own, from {}{fate}", time_text(last.time)),
-        count => {
-            format!(
-                "up to {count} commands of its own, the last from {}{fate}",
-                time_text(last.time)
-            )
-        }
-    };
-    format!(
-        "this node has {}; node {node} in generation {generation} has {}",
-        text(own, note(comparison.is_own_given_up)),
-        text(theirs, note(comparison.is_theirs_given_up))
-    )
-}
-
-/// Makes [`Plan::since_fork`]. `has_met_another`: the node knows that another history exists.
-pub fn lost_forks(comparisons: &[Comparison], has_met_another: bool) -> Vec<String> {
-    if has_met_another && comparisons.is_empty() {
-        return vec![NOT_COMPARED.to_owned()];
-    }
-    comparisons.iter().filter(|it| it.theirs.id.number > it.shared).map(comparison_text).collect()
 }
 
 impl Plan {

@@ -301,13 +301,38 @@ objects! {
         incomplete: Option<String>,
         /// What an operator should do next about a lost quorum or another history.
         next: Option<String>,
-        /// For each other history that this node hears, the commands that only one side has.
-        /// While none answers and `next` would give one up, this has the last comparison, or says that there is none.
+        /// One comparison for each other history that this node hears. If `next` would give up a history whose
+        /// nodes are silent, this has the last comparison with it.
+        forks: Vec<Fork>,
+        /// Each of `forks` as a sentence. Read it before you follow `next`, because it says which commands
+        /// you would lose. If the logs could not be compared, it says that instead.
         since_fork: Vec<String>,
         /// `quorate rejoin` would make this node follow a leader that it hears.
         can_rejoin: bool,
         /// The node can restart itself, so `recover` and `rejoin` work while it runs.
         can_restart: bool,
+    }
+
+    /// The commands that only one of two histories has.
+    struct Fork {
+        /// A node of the other history.
+        node: u16,
+        /// The generation of that node's log.
+        generation: String,
+        /// At most this many commands are only in this node's log.
+        own_commands: u64,
+        /// When this node's last command was written.
+        own_last_time: String,
+        /// A recovery in the other history has given up this node's commands.
+        own_given_up: bool,
+        /// At most this many commands are only in the other node's log.
+        other_commands: u64,
+        /// When the other node's last command was written.
+        other_last_time: String,
+        /// A recovery in this history has given up the other node's commands.
+        other_given_up: bool,
+        /// The other node still answers. Otherwise either side may have taken more commands since.
+        is_current: bool,
     }
 
     struct SlowRequests {

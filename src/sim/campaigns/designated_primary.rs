@@ -64,7 +64,8 @@ impl Machine {
                 let is_excluded =
                     recovered.state.left || self.files.0.wait(recovered.state.leadership).is_some();
                 let list = in_force(&log, &state, applied).list;
-                let list = survivors_list(plan, own, &recovered, &list, why, is_excluded);
+                let said = core::mem::take(&mut self.stateless_peers);
+                let list = survivors_list(plan, own, &recovered, &list, why, is_excluded, &said);
                 let list = list.map_err(|refusal| RecoveryError::Io {
                     action: "going on alone".to_owned(),
                     error: io::Error::other(refusal),

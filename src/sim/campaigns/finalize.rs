@@ -23,7 +23,7 @@ const ROLLED_BACK_NS: u64 = 400 * Nanos::MILLISECOND;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Finalizing {
     /// A process on it has accepted the operator's request.
-    accepted: bool,
+    pub(crate) accepted: bool,
     /// It has stored the finalizing marker.
     marked: bool,
     /// It runs the previous release until then.

@@ -112,6 +112,7 @@ pub(crate) fn survivors_list(
     list: &MemberList,
     why: Alone,
     astray: bool,
+    said: &[(NodeId, PreVoteReply)],
 ) -> Result<MemberList, Refusal> {
     let list = if list.is_empty() { configured(plan) } else { *list };
     let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
@@ -123,7 +124,7 @@ pub(crate) fn survivors_list(
         Survivor { node: own, pre_vote, astray, always_follower: false, has_marks: true };
     match why {
         Alone::Overwrite | Alone::Restored(_) => Ok(overwrite_list(&list, &configured(plan), own)?),
-        Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, &[], request),
+        Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, said, request),
         _ => recovery_list(&list, &survivor, &[], Request { required: 1, overwrite: false }),
     }
 }

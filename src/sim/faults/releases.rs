@@ -48,7 +48,9 @@ impl Machine {
     /// The feature level of the node's release.
     pub(crate) fn feature_level(&self, plan: &Plan) -> u64 {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
-        if self.finalizing.is_rolled_back() {
+        if let Some(level) = self.release_level {
+            level
+        } else if self.finalizing.is_rolled_back() {
             plan.older_level(self.node).max(LEVEL_4)
         } else if is_old && plan.guest.is_none() {
             plan.older_level(self.node)

@@ -88,6 +88,10 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         | M::ForgetWait
         | M::CallAfterLoss
         | M::TrustFormerLeader
+        | M::AwaitEmptyPrimary
+        | M::FinalizeFromOldLog
+        | M::CountFromUpgrade
+        | M::TrustFuturePlan
         | M::ActivityDecides => &[Histories],
         _ => &[],
     }

@@ -84,6 +84,7 @@ impl World {
         let handing = process.controller.election().handing();
         process.receive_lists();
         process.handle(Input::Sample(sample));
+        process.handle(Input::WallTime(process.clock_guard.time(now)));
         if let Some(applying) = process.applying {
             process.handle(Input::Stall(CoreSample {
                 cycle_ns: now.since(applying.since),

@@ -20,6 +20,7 @@ use crate::faults::identities::identity_link;
 use crate::faults::members::configured;
 use crate::features::Feature;
 use crate::operator::keys::RotationHandler;
+use crate::operator::tie_breakers::REBOOT_NS;
 use crate::workload::ledger::Ledger;
 use crate::workload::service::SimService;
 use crate::world::keyed::{Witness, guard};
@@ -46,7 +47,7 @@ use quorate_control::disk::DiskSettings;
 use quorate_control::election::CoreStatus;
 use quorate_control::forced_recovery::online::Request;
 use quorate_control::forced_recovery::overwrite::Modes;
-use quorate_control::message::VoterStatus;
+use quorate_control::message::{PreVoteReply, VoterStatus};
 use quorate_control::monitor::clock::ClockGuard;
 use quorate_control::output::Restart;
 use quorate_control::repair::Repairs;
@@ -301,6 +302,10 @@ pub(crate) struct Machine {
     /// The node has an older release than the log needs, until about this time.
     pub(crate) old_release_until: Option<Nanos>,
     pub(crate) finalizing: Finalizing,
+    /// The feature level of the release that a script has installed.
+    pub(crate) release_level: Option<u64>,
+    /// The answers that the stopped node gets again before it carries out a confirmed recovery.
+    pub(crate) stateless_peers: Vec<(NodeId, PreVoteReply)>,
     /// Shared by all machines.
     pub(crate) poison: Arc<Poison>,
     /// Its build does not panic on the poisoned command.
@@ -342,10 +347,13 @@ impl Machine {
             files: SkipFiles(Markers::default()),
             abandons: false,
             modes: None,
-            always_follower: plan.starts_as_always_follower(node),
+            always_follower: plan.starts_as_always_follower(node)
+                || plan.is_scripted_tie_breaker(node),
             wants_overwrite: false,
             old_release_until: None,
             finalizing: Finalizing::default(),
+            release_level: plan.first_release_level(),
+            stateless_peers: Vec::new(),
             poison: Arc::clone(poison),
             is_fixed: false,
             panicked: None,
@@ -673,6 +681,7 @@ impl Machine {
             leader_timeout_ns: plan.leader_timeout_ns,
             start_wait_ns: plan.start_wait_ns,
             primary_second_ns: plan.leader_timeout_ns,
+            reboot_ns: REBOOT_NS,
             primary_doublings: self.primary_doublings,
             session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
             multicast: plan.multicast,

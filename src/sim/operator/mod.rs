@@ -11,7 +11,7 @@ pub(crate) mod keys;
 mod narrow_link;
 mod settings;
 mod take_over;
-mod tie_breakers;
+pub(crate) mod tie_breakers;
 
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};

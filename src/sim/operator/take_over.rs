@@ -147,7 +147,7 @@ impl World {
         }
         let sites = list.sites().expect("the cluster has sites");
         let site = sites.of(id).expect("every member has a site");
-        if sites.members(site).any(|member| controller.resistance(local, member).is_some()) {
+        if sites.members(site).any(|member| controller.history().resistance(member).is_some()) {
             return false;
         }
         // From now on, nodes discard entries by themselves.

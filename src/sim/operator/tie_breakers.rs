@@ -20,8 +20,10 @@ use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::types::Nanos;
 
+/// Stands in for the minutes that a leader waits for a tie-breaker which it cannot replace.
+pub(crate) const REBOOT_NS: u64 = 13 * Nanos::SECOND;
 /// The time in which a silent tie-breaker must have lost its vote.
-const SILENCE_NS: u64 = 15 * Nanos::SECOND;
+const SILENCE_NS: u64 = REBOOT_NS + 5 * Nanos::SECOND;
 
 #[derive(Default)]
 pub(super) struct TieBreakers {

@@ -90,7 +90,7 @@ fn recovery_is_refused_on_an_unsuitable_node() {
 }
 
 #[test]
-fn a_designated_primary_is_overridden_only_explicitly_and_while_silent() {
+fn a_designated_primary_that_may_have_its_log_is_overridden_only_explicitly_and_while_silent() {
     let primary = NodeId(1);
     let solo = |node| if node == primary { Solo::May } else { Solo::No };
     let list = list(2).map(|member| member.agreed(solo(member.node())));
@@ -98,6 +98,10 @@ fn a_designated_primary_is_overridden_only_explicitly_and_while_silent() {
     assert_eq!(decide(&[], ONE), Err(Refusal::Other(OverrideRefusal::Agreed(primary))));
     assert_eq!(decide(&[(primary, pre_vote(64))], OVERWRITE), Err(Refusal::Quorum));
     assert_eq!(decide(&[], OVERWRITE).unwrap().pact(), None);
+    let new_disk = PreVoteReply { standing: VoterStatus::Stateless, ..pre_vote(0) };
+    for request in [ONE, OVERWRITE] {
+        assert_eq!(decide(&[(primary, new_disk)], request).unwrap().pact(), None);
+    }
 }
 
 #[test]

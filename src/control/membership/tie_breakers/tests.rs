@@ -7,9 +7,11 @@ use quorate_base::frame::members::MemberRole;
 use quorate_base::link::{ListInForce, MemberProgress};
 use quorate_base::types::{Commit, Position};
 
-const MAIN: Heard = Heard { never_leads: Some(false), is_present: true, silence_ns: 0 };
+const MAIN: Heard =
+    Heard { never_leads: Some(false), is_present: true, silence_ns: 0, is_gone: false };
 const SLAVE: Heard = Heard { never_leads: Some(true), ..MAIN };
-const LOST: Heard = Heard { is_present: false, silence_ns: SILENCE_NS, ..SLAVE };
+const REBOOTING: Heard = Heard { is_present: false, silence_ns: SILENCE_NS, ..SLAVE };
+const LOST: Heard = Heard { is_gone: true, ..REBOOTING };
 const NEW: u64 = LEVEL_8;
 const UPGRADED: u64 = 0;
 
@@ -92,9 +94,10 @@ fn voters_settle_after_any_change_of_modes() {
 #[test]
 fn silent_tie_breaker_is_replaced_by_one_that_answers() {
     let mut cluster = Cluster::new(NEW, &[MAIN, MAIN, SLAVE, SLAVE]);
-    let restarting = Heard { silence_ns: SILENCE_NS - 1, ..LOST };
+    let restarting = Heard { silence_ns: SILENCE_NS - 1, ..REBOOTING };
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, restarting, SLAVE]), [0, 1, 2]);
-    assert_eq!(cluster.voters_with(&[MAIN, MAIN, LOST, SLAVE]), [0, 1, 3]);
+    assert_eq!(cluster.voters_with(&[MAIN, MAIN, REBOOTING, REBOOTING]), [0, 1, 2]);
+    assert_eq!(cluster.voters_with(&[MAIN, MAIN, REBOOTING, SLAVE]), [0, 1, 3]);
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, SLAVE, SLAVE]), [0, 1, 3]);
     assert_eq!(cluster.votes(LEVEL_8).promotion(NodeId(2)), Promotion::Refused);
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, LOST, LOST]), [0, 1]);

@@ -5,6 +5,8 @@
 
 use core::fmt;
 
+use zerocopy::FromBytes;
+
 use super::decisions::{Decision, Decisions};
 use super::sources::last_shared_in;
 use super::{Contents, Entry, JoinedLog, Source};
@@ -20,6 +22,7 @@ use quorate_base::frame::Kind;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::members::MemberList;
+use quorate_base::frame::payload::{GroupSetting, SETTING_GROUP_STOPS};
 use quorate_base::frame::skip::Resolution;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::{Generation, Position, Sequence, Timestamp};
@@ -36,6 +39,8 @@ pub struct Undone {
     pub revival: Option<Revival>,
     /// The newest member list, if it is not the one at the point. The restore appends it.
     pub members: Option<MemberList>,
+    /// The newest log ends with the entry of a cluster stop.
+    pub ends_with_stop: bool,
 }
 
 /// The end of a directory's log.
@@ -80,6 +85,8 @@ pub(super) struct Trace {
     /// The last entry, and its generation.
     last: Entry,
     generation: Generation,
+    /// That entry stops the cluster.
+    ends_with_stop: bool,
     /// The newest member list, and its entry.
     pub(super) members: Option<(Sequence, MemberList)>,
     /// Those in the entries that the restore does not keep.
@@ -99,6 +106,9 @@ impl Trace {
     pub(super) fn add(&mut self, found: &Found<'_>, point: Option<Generation>) {
         let Found { header, payload, .. } = found;
         self.last = Entry { sequence: header.sequence(), time: header.timestamp() };
+        let setting = GroupSetting::ref_from_prefix(payload).ok();
+        self.ends_with_stop = header.kind() == Some(Kind::GroupSetting)
+            && setting.is_some_and(|(setting, _)| setting.key.get() == SETTING_GROUP_STOPS);
         if let Some(opened) = found.leadership(self.generation) {
             self.generation = opened.generation;
         }
@@ -151,10 +161,12 @@ impl<D: Disk> Kept<'_, '_, D> {
             traces.push((source, trace));
         }
         let mut generation = joined.generation;
+        undone.ends_with_stop = joined.ends_with_stop;
         if let Some((source, newest)) = traces.iter().max_by_key(|(_, trace)| trace.rank())
             && newest.rank() > joined.rank()
         {
             generation = newest.generation;
+            undone.ends_with_stop = newest.ends_with_stop;
             let is_joined =
                 generation == joined.generation && newest.last.sequence <= self.log.end.sequence;
             let (source, last) = (source.name.clone(), newest.last);

@@ -328,7 +328,7 @@ impl ControlThread {
                 self.cluster.recovery.confirm(now, &token, who, controller)
             }
             Request::RecoveryResult => Ok(Response::RecoveryResult(self.cluster.recovery.result())),
-            Request::Surplus => Ok(Response::Surplus(recovery::surplus(now, controller))),
+            Request::Surplus => Ok(Response::Surplus(recovery::surplus(controller))),
             Request::Discard => recovery::discard(now, false, who, controller),
             Request::DiscardAll => recovery::discard(now, true, who, controller),
 

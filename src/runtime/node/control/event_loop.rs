@@ -105,7 +105,7 @@ impl ControlThread {
         }
         self.follow_members(now);
         self.receive_election_input(&mut sources.network, now);
-        self.check_wall_clock();
+        self.check_wall_clock(now);
         self.report_other_threads(now, refused);
         self.receive_from_core(now);
         let (words, addresses) = (self.shared.words(), &self.cluster.members.addresses);
@@ -146,10 +146,11 @@ impl ControlThread {
         self.receive_datagrams(network, now);
     }
 
-    fn check_wall_clock(&mut self) {
+    fn check_wall_clock(&mut self, now: Nanos) {
         let cluster_time = Timestamp(self.shared.words().cluster_time.load(Ordering::Relaxed));
         let members = self.controller.members().members();
-        self.monitor.clock.update(&members, cluster_time, &mut self.events);
+        let time = self.monitor.clock.update(&members, cluster_time, &mut self.events);
+        self.controller.handle(now, Input::WallTime(time));
     }
 
     fn receive_from_catch_up(&mut self, now: Nanos) {

@@ -16,7 +16,7 @@ use quorate_control::output::{Output, Record, Report, Stop};
 use quorate_host::environment::ControlNetwork;
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_journal::state::history_notes::{store_discarded, store_wait};
-use quorate_ops::admin::recovery::comparison_text;
+use quorate_ops::admin::status::Fork;
 
 impl ControlThread {
     /// Drains the controller. Returns why the node must end, if it must.
@@ -117,7 +117,7 @@ impl ControlThread {
             Report::SplitBrain { node, generation } => events.split_brain(node, generation),
             Report::SplitBrainEnded => events.split_brain_ended(),
             Report::RivalHistory(it) => {
-                events.rival_history(it.node, it.generation, &comparison_text(&it));
+                events.rival_history(it.node, it.generation, &Fork::from(&it).to_string());
             }
             Report::Incomplete(what) => events.logs_incomplete(&what),
             Report::MemberDiscarded { node, discarded } => {

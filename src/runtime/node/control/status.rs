@@ -18,7 +18,7 @@ use quorate_control::monitor::histories::Apart;
 use quorate_host::line_writer::LineWriter;
 use quorate_io::process::resident_bytes;
 use quorate_node::staleness::staleness;
-use quorate_ops::admin::recovery::{comparison_text, outdated_forks};
+use quorate_ops::admin::forks;
 use quorate_ops::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
     VoterStatus,
@@ -105,7 +105,7 @@ impl ControlThread {
                 now,
                 words,
                 self.currency(now),
-                self.incomplete(now).or_else(|| self.storage.snapshots.problem()),
+                self.incomplete().or_else(|| self.storage.snapshots.problem()),
             )),
             upgrade: Some(self.upgrade(now).summary()),
             slow_requests: self.monitor.slow.status(),
@@ -125,9 +125,10 @@ impl ControlThread {
 
     /// Why the node cannot follow a leader until an operator acts.
     fn divergence(&self) -> Option<Divergence> {
-        let why = self.controller.superseded();
+        let why = self.controller.history().superseded();
         // A node that was restored beside a running cluster waits only for its leader.
-        let waits = self.controller.wait().is_some_and(|wait| wait.own.generation.counter > 0);
+        let waits =
+            self.controller.history().wait().is_some_and(|wait| wait.own.generation.counter > 0);
         let (code, text) = match (self.monitor.view.divergence(), why) {
             // The event's own advice holds only while the other history has a leader.
             (Some(Event::KeepsLog { sequence, .. }), _) if !self.monitor.view.quorum() => {
@@ -163,42 +164,28 @@ impl ControlThread {
                 .map(|node| node.0)
                 .collect()
         };
-        let advice = self.controller.advice(now);
+        let step = self.controller.next_step();
+        let advice = step.as_ref().map(|step| &step.advice);
+        // Advice that gives up a history always comes with what is known about both sides.
+        let gives_up = advice.is_some_and(Advice::gives_up_history);
+        let forks = forks::known(self.controller.history(), gives_up);
         answer!(Histories {
-            can_rejoin: advice == Some(Advice::Rejoin),
-            next: self.controller.next_step(now),
-            since_fork: self.since_fork(now, advice.as_ref()),
+            can_rejoin: advice == Some(&Advice::Rejoin),
+            next: step.as_ref().map(ToString::to_string),
+            since_fork: forks::sentences(&forks, gives_up),
+            forks: forks,
             can_restart: self.controller.can_restart(),
-            incomplete: self.incomplete(now),
+            incomplete: self.incomplete(),
             diverged: members(&[Apart::Diverged, Apart::Abandoned]),
             other_generation: members(&[Apart::OtherGeneration, Apart::Abandoned]),
-            superseded: self.controller.superseded().map(|why| why.to_string()),
-            rival: self.controller.rival_history(now).map(|it| it.node.0),
+            superseded: self.controller.history().superseded().map(|why| why.to_string()),
+            rival: self.controller.history().rival_history().map(|it| it.node.0),
             split_brain: histories.rival().map(|rival| rival.node.0),
         })
     }
 
-    /// Advice that gives up a history always comes with what is known about both sides.
-    fn since_fork(&self, now: Nanos, advice: Option<&Advice>) -> Vec<String> {
-        let current = self.controller.comparisons(now);
-        let gives_up = matches!(
-            advice,
-            Some(
-                Advice::Rejoin
-                    | Advice::RejoinMember(_)
-                    | Advice::FindLeader
-                    | Advice::Choose
-                    | Advice::Split { .. }
-            )
-        );
-        if current.is_empty() && gives_up {
-            return outdated_forks(&self.controller.last_comparisons());
-        }
-        current.iter().map(comparison_text).collect()
-    }
-
-    fn incomplete(&self, now: Nanos) -> Option<String> {
-        let Advice::Incomplete(what) = self.controller.advice(now)? else { return None };
+    fn incomplete(&self) -> Option<String> {
+        let Advice::Incomplete(what) = self.controller.next_step()?.advice else { return None };
         Some(format!("{what} (Q-1423)"))
     }
 

@@ -51,6 +51,7 @@ pub(super) fn compare(
     let mut network = AnyEnvironment::control(&Host, settings, bell.waker())?;
     let mut keys = KeyHandler::for_probe(settings)?;
     let question = Statement::of_stopped_node(&own).encode(settings.group.id, settings.node.id);
+    let entry = stopped.opened.recovered.tail.sequence;
     let mut buffer = [0; 2048];
     let begin = Instant::now();
     while begin.elapsed() < TIMEOUT {
@@ -66,7 +67,13 @@ pub(super) fn compare(
                 && let Some(bytes) =
                     keys.admit(now, &mut buffer[..length], |_| false, |it| it == member)
                 && let Some((_, answer)) = Statement::decode(bytes, settings.group.id)
-                && let Some(comparison) = Comparison::of_answer(&stopped.history, member, &answer)
+                && let Some(comparison) = Comparison::of_answer(
+                    &stopped.history,
+                    entry,
+                    stopped.founding_level,
+                    member,
+                    &answer,
+                )
             {
                 return Ok(Some(comparison));
             }

@@ -32,7 +32,8 @@ use quorate_journal::state::node_state::NodeState;
 use quorate_journal::state::start_notes::{forget_divergence, request_snapshot};
 use quorate_journal::sync::loss::Uncounted;
 use quorate_machine::service::Service;
-use quorate_ops::admin::recovery::{NOT_COMPARED, comparison_text};
+use quorate_ops::admin::forks::NOT_COMPARED;
+use quorate_ops::admin::status::Fork;
 use quorate_ops::telemetry::event_sink::EventSink;
 
 #[doc(hidden)]
@@ -71,7 +72,9 @@ impl DiscardPlan {
     /// The plan of a node whose log is of another history than the cluster's.
     fn forked(self, comparison: Option<&Comparison>) -> Self {
         Self {
-            since_fork: Some(comparison.map_or_else(|| NOT_COMPARED.to_owned(), comparison_text)),
+            since_fork: Some(
+                comparison.map_or_else(|| NOT_COMPARED.to_owned(), |it| Fork::from(it).to_string()),
+            ),
             is_longer: self.is_longer && comparison.is_none_or(Comparison::has_own_commands),
             ..self
         }

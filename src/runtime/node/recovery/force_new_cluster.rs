@@ -41,7 +41,8 @@ use quorate_journal::state::node_state::{CleanMark, NODE_STATE_NAME};
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
 use quorate_node::settings::voter_status;
-use quorate_ops::admin::recovery::lost_forks;
+use quorate_ops::admin::forks;
+use quorate_ops::admin::status::Fork;
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::alone::agreed;
 use quorate_replica::cluster::history::facts;
@@ -182,7 +183,8 @@ pub fn survey_with_forks<S: Service>(
     let has_met_another = stopped.awaited.is_some()
         || (recovered.state.left && promised.generation != generation)
         || said.iter().any(|(_, it)| it.recency.last.generation > generation);
-    let forks = lost_forks(&compare_all(settings, &stopped, &said)?, has_met_another);
+    let compared: Vec<_> = compare_all(settings, &stopped, &said)?.iter().map(Fork::from).collect();
+    let forks = forks::lost(&compared, has_met_another);
     Ok((Survey { generation, tail, recency, written, commit, members }, forks))
 }
 
@@ -329,6 +331,8 @@ pub(crate) struct StoppedNode {
     /// Why the node waits for an operator.
     pub(super) awaited: Option<Wait>,
     pub(super) history: HistoryFacts,
+    /// The feature level of the log's first entry, or 0 if that is not recorded.
+    pub(super) founding_level: u64,
 }
 
 impl StoppedNode {
@@ -390,7 +394,19 @@ impl StoppedNode {
         let wait = read_wait(&opened.disk, opened.recovered.state.leadership);
         let awaited = wait.map_err(host("reading why the node waits"))?;
         let history = facts(&log, &state, applied);
-        Ok(Self { opened, log, list, agreed, written, service_version, level, awaited, history })
+        let founding_level = state.founding_level();
+        Ok(Self {
+            opened,
+            log,
+            list,
+            agreed,
+            written,
+            service_version,
+            level,
+            awaited,
+            history,
+            founding_level,
+        })
     }
 
     /// The member list with the voters from before any forced recovery.

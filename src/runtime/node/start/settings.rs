@@ -98,6 +98,8 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
         leader_timeout_ns: timing.leader_timeout_ns,
         start_wait_ns: GroupControl::StartWait.unset() * Nanos::MILLISECOND,
         primary_second_ns: Nanos::SECOND,
+        // A server that tests its memory and its disks takes several minutes to boot.
+        reboot_ns: 600 * Nanos::SECOND,
         primary_doublings: 0,
         session_timeout_ns: timing.session_timeout_ns,
         multicast: false,

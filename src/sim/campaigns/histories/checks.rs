@@ -52,13 +52,15 @@ fn applied_through<'a>(machine: &'a Machine, last: &LastCommand) -> Option<BTree
 pub(super) fn check_shown_loss(world: &mut World, node: usize) -> Checked {
     let machine = &world.machines[node];
     let Some(process) = &machine.process else { return Ok(()) };
-    for shown in process.controller.comparisons(machine.clock.local(world.now)) {
+    for shown in process.controller.history().comparisons() {
         let peer = &world.machines[usize::from(shown.node.0)];
         let Some(own) = applied_through(machine, &shown.own) else { continue };
         let Some(theirs) = applied_through(peer, &shown.theirs) else { continue };
-        for (last, side, other) in [(shown.own, &own, &theirs), (shown.theirs, &theirs, &own)] {
+        for (count, side, other) in
+            [(shown.only_own, &own, &theirs), (shown.only_theirs, &theirs, &own)]
+        {
             let unique = side.difference(other).count() as u64;
-            if unique > last.id.number.saturating_sub(shown.shared) {
+            if unique > count {
                 let text = format!("node {node} shows {shown:?}, but {unique} commands differ");
                 return Err(Violation::new("accepted_loss", text));
             }

@@ -2,10 +2,11 @@
 //!
 //! The seed selects one of the stories in `stories.rs`. The nodes then restart in any order, also
 //! while the link fails again, and the operator finally lets the losing side rejoin. `checks.rs`
-//! lists the invariants. Half of the seeds have the operator of `operator.rs` or `abandoned.rs` in place
-//! of a story, or else the bank of `payments.rs`.
+//! lists the invariants. Half of the seeds have the operator of `operator.rs`, `abandoned.rs` or
+//! `advised.rs` in place of a story, or else the bank of `payments.rs`.
 
 mod abandoned;
+mod advised;
 mod checks;
 mod leftovers;
 mod losses;
@@ -14,6 +15,7 @@ mod payments;
 mod plans;
 mod stories;
 
+use self::advised::Shape;
 use self::checks::Watch;
 use self::losses::Losses;
 use self::stories::Story;
@@ -58,6 +60,7 @@ pub const HISTORY_STATES: &[&str] = &[
     "start-contested",
     "start-decided",
     "advice-followed",
+    "printed-advice-followed",
     "two-leaders",
     "client-kept-history",
     "superseded-node-restarted",
@@ -88,7 +91,11 @@ impl Plan {
         let has_sites = story.is_some_and(|it| it.has_sites(self.chance("history-sites", 50)));
         self.resize(self.pick("nodes", if has_sites { &[4, 6] } else { &[3, 5] }));
         self.set_up_short();
-        self.pays = story.is_none() && self.chance("payments", 14);
+        let shape = Shape::of(self);
+        if let Some(shape) = shape {
+            shape.set_up(self);
+        }
+        self.pays = story.is_none() && shape.is_none() && self.chance("payments", 14);
         // Only at this level can a power cut take a whole term with its payments.
         let is_in_memory = self.pays && self.chance("payments-in-memory", 50);
         let level = if is_in_memory { DurabilityLevel::Memory } else { DurabilityLevel::Disk };
@@ -132,6 +139,7 @@ pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
         apart: 0,
         choice: Choice::Recorded,
         has_stranded_client: false,
+        is_advised: Shape::of(plan).is_some(),
     };
     let result = campaign.play();
     let mut world = campaign.world;
@@ -165,6 +173,8 @@ struct Campaign {
     choice: Choice,
     /// Client 1 may have used a losing generation that is forced and higher, so it needs a restart.
     has_stranded_client: bool,
+    /// The script of `advised.rs` runs, which has its own checks.
+    is_advised: bool,
 }
 
 impl Campaign {
@@ -286,7 +296,7 @@ impl Campaign {
                 let local = machine.clock.local(self.world.now);
                 if let Some(process) = &mut machine.process
                     && is_member
-                    && matches!(process.controller.surplus(), Surplus::Found(_))
+                    && matches!(process.controller.history().surplus(), Surplus::Found(_))
                     && process.controller.discard(local, false, "").is_ok()
                 {
                     self.world.coverage.hit("superseded-log-discarded", 1);
@@ -412,7 +422,7 @@ impl Campaign {
                 self.world.play()?;
             }
             match &mut self.losses {
-                _ if self.world.plan.pays => {}
+                _ if self.world.plan.pays || self.is_advised => {}
                 Some(losses) => losses.look(&mut self.world)?,
                 None => self.watch.look(&self.world)?,
             }

@@ -3,6 +3,7 @@
 //!
 //! `set-aside` is a new disk here, without its safeguards.
 
+use super::advised::Shape;
 use super::losses::{Consent, Losses};
 use super::{Campaign, Checked, MS, checks};
 use crate::check::Violation;
@@ -15,6 +16,8 @@ use quorate_control::changes::MembershipChange;
 use quorate_control::controller::{Advice, Controller};
 use quorate_control::forced_recovery::online::Request;
 use quorate_control::forced_recovery::rules::next_generation;
+use quorate_control::history::next_step::NextStep;
+use quorate_control::message::{PreVoteReply, VoterStatus};
 use quorate_journal::backup::{Restoring, restore};
 use quorate_journal::storage::memory_disk::MemoryDisk;
 
@@ -34,12 +37,10 @@ impl Campaign {
         self.world.checks.suspend();
         self.world.overwritten = Some(Vec::new());
         self.world.faults.interruptions.when = Interrupt::Never;
-        let mut backup = loop {
-            match self.try_backup(0) {
-                Some(backup) => break backup,
-                None => self.wait(MS)?,
-            }
-        };
+        if let Some(shape) = Shape::of(&self.world.plan) {
+            return self.follow_printed_advice(shape);
+        }
+        let mut backup = self.await_backup(0)?;
         if self.world.plan.chance("abandoned-recoveries", 28) {
             self.abandon_recoveries(&backup)?;
             return self.clean_up(&backup);
@@ -87,9 +88,8 @@ impl Campaign {
             }
             self.follow_advice(round % nodes, backup)?;
         }
-        let advice: Vec<_> = (0..self.world.plan.nodes)
-            .map(|node| self.ask(node, |it, now| it.advice(now)))
-            .collect();
+        let advice: Vec<_> =
+            (0..self.world.plan.nodes).map(|node| self.ask(node, |it, _| it.next_step())).collect();
         Err(Violation::liveness(format!(
             "the advice {advice:?} does not help: {}",
             self.world.describe()
@@ -97,7 +97,7 @@ impl Campaign {
     }
 
     fn follow_advice(&mut self, node: usize, backup: &Backup) -> Checked {
-        let Some(advice) = self.ask(node, |it, now| it.advice(now)).flatten() else {
+        let Some(NextStep { advice, .. }) = self.ask(node, |it, _| it.next_step()).flatten() else {
             return Ok(());
         };
         self.note(&format!("node {node} advises {advice:?}"));
@@ -128,7 +128,7 @@ impl Campaign {
     }
 
     /// Sends an admin command to a node, if that runs.
-    fn ask<T>(
+    pub(super) fn ask<T>(
         &mut self,
         node: usize,
         command: impl FnOnce(&mut Controller, Nanos) -> T,
@@ -140,7 +140,7 @@ impl Campaign {
         Some(answer)
     }
 
-    fn rejoin_node(&mut self, node: usize) -> Checked {
+    pub(super) fn rejoin_node(&mut self, node: usize) -> Checked {
         checks::check_shown_loss(&mut self.world, node)?;
         if self.ask(node, |it, now| it.discard(now, false, "")) == Some(Ok(())) {
             self.world.coverage.hit("operator-rejoined", 1);
@@ -149,19 +149,34 @@ impl Campaign {
     }
 
     fn recover(&mut self, node: usize) -> Checked {
+        let overwrite = self.random.below(4) == 0;
+        self.recover_with(node, overwrite)
+    }
+
+    pub(super) fn recover_with(&mut self, node: usize, overwrite: bool) -> Checked {
         self.note(&format!("recover on node {node}"));
-        let request = Request { required: 1, overwrite: self.random.below(4) == 0 };
+        let request = Request { required: 1, overwrite };
         let random = self.random.next_u64();
         let plan = loop {
             match self.ask(node, |it, now| it.plan_recovery(now, request, false, random)) {
                 Some(Ok(Some(plan))) => break plan,
                 Some(Ok(None)) => self.wait(20 * MS)?,
-                Some(Err(_)) | None => return Ok(()),
+                Some(Err(why)) => {
+                    self.note(&format!("refused: {why}"));
+                    return Ok(());
+                }
+                None => return Ok(()),
             }
         };
         if self.ask(node, |it, now| it.confirm_recovery(now, &plan.token, "")) == Some(Ok(())) {
             let kept = self.world.process(node).core.state().service().entries().to_vec();
             self.consent(Consent::Recovery(node), kept);
+            // Only a designated primary's answer can make the second poll succeed where silence would not.
+            let has_primary = self.world.plan.solo;
+            let is_stateless =
+                |(_, it): &(_, PreVoteReply)| has_primary && it.standing == VoterStatus::Stateless;
+            self.world.machines[node].stateless_peers =
+                plan.answers.into_iter().filter(is_stateless).collect();
             self.losses().plans.confirm(node, request.overwrite);
             self.world.coverage.hit("operator-recovered", 1);
         }
@@ -223,6 +238,15 @@ impl Campaign {
             .map_err(|error| Violation::recovery(format!("the restore fails: {error}")))
     }
 
+    pub(super) fn await_backup(&mut self, node: usize) -> Result<Backup, Violation> {
+        loop {
+            match self.try_backup(node) {
+                Some(backup) => return Ok(backup),
+                None => self.wait(MS)?,
+            }
+        }
+    }
+
     fn try_backup(&mut self, node: usize) -> Option<Backup> {
         let core = &self.world.machines[node].process.as_ref()?.core;
         let seen = core.observe();
@@ -254,7 +278,7 @@ impl Campaign {
         self.world.start(node)
     }
 
-    fn wipe(&mut self, node: usize) {
+    pub(super) fn wipe(&mut self, node: usize) {
         self.world.wipe(node);
         self.losses().empty_disk(node);
     }
@@ -272,7 +296,7 @@ impl Campaign {
         self.world.paths.heal();
     }
 
-    fn start_all(&mut self) -> Checked {
+    pub(super) fn start_all(&mut self) -> Checked {
         (0..self.world.plan.nodes).try_for_each(|node| self.world.start(node))
     }
 }

@@ -206,7 +206,7 @@ impl Campaign {
     /// Whether a node reports that it does not serve because of another history.
     pub(super) fn waits(&self, node: usize) -> bool {
         let process = self.world.machines[node].process.as_ref();
-        process.is_some_and(|process| process.controller.superseded().is_some())
+        process.is_some_and(|process| process.controller.history().superseded().is_some())
     }
 
     /// Forces and starts `node`, whose history is then the real one.

@@ -14,6 +14,8 @@ pub(super) const START_ORDER: &str = "the start order decides";
 pub(super) const NOT_FENCED: &str = "removed hosts serve, or stop the cluster";
 pub(super) const EMPTIED: &str = "emptied hosts stop the cluster";
 pub(super) const HEALTHY_ENDS: &str = "`recover` ends a healthy cluster that it could reach";
+pub(super) const FAST_CLOCK: &str =
+    "a plan from the future ends a history that serves later commands";
 const RESTART: &str = "a restart changes the winner";
 const TWO_SERVE: &str = "two histories continue, although one has nothing to defend";
 const BOTH_STOP: &str = "two histories of different levels stop each other";
@@ -72,7 +74,14 @@ pub(super) fn of_verdict(
         && other.history.has_facts()
         && !other.has_removed(own)
         && other.history.would_lose(&own.history, model.clock_error());
-    if !is_at_stake {
+    let serves_later_commands = own.is_serving()
+        && own.is_before_plan_of(other)
+        && other.history.has_only_recoveries()
+        && !other.has_removed(own)
+        && other.history.would_lose(&own.history, 0);
+    if serves_later_commands && verdict == Verdict::End {
+        Some(FAST_CLOCK)
+    } else if !is_at_stake {
         None
     } else if verdict == Verdict::End || own.discards_for(other) {
         Some(GIVEN_UP)
@@ -112,6 +121,9 @@ fn of_pair(model: &Rivals, pair: &[Side; 2]) -> Option<&'static str> {
                 || (cold.may_lead() && !side.may_lead())
         })
     };
+    // A known limit: only a side that serves doubts a plan from its future.
+    let has_doubt = pair[0].is_before_plan_of(&pair[1]) || pair[1].is_before_plan_of(&pair[0]);
+    let is_changed = |result| !has_doubt && is_changed(result);
     let mut results =
         warm.iter().map(|it| (pair, it)).chain(cold.iter().map(|it| (&restarted, it)));
     results

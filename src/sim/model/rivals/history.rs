@@ -172,6 +172,11 @@ impl History {
         }
     }
 
+    /// Whether it has no take-over and no overwrite, which give up later commands too.
+    pub(super) fn has_only_recoveries(&self) -> bool {
+        self.consents.iter().all(|it| it.scope == Scope::Recovery)
+    }
+
     pub(super) fn holds(&self, other: &Self) -> bool {
         self.commands.starts_with(&other.commands)
     }

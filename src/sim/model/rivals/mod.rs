@@ -30,6 +30,10 @@ enum Flaw {
     EmptyDisksBootstrap,
     /// `recover` overlooks a history that is about to elect a leader.
     OnlyLeadersRefuse,
+    /// A serving side ends for a plan that lies in its future.
+    FuturePlansCount,
+    /// A side that has just started doubts such a plan too.
+    IdleSidesDoubt,
 }
 
 /// What is explored, and within which bounds.
@@ -152,7 +156,7 @@ fn stored_facts_decide_among_three_histories() {
 #[test]
 fn wrong_clock_gives_up_commands_only_within_its_error() {
     // The first error makes two plans equally late.
-    for error in [TICK, 5 * TICK / 2] {
+    for error in [TICK, 5 * TICK / 2, 100 * TICK] {
         for clocks in [[error, 0, 0], [0, error, 0]] {
             holds(
                 &format!("rivals: clocks {clocks:?}"),
@@ -200,4 +204,11 @@ fn without_its_rule_the_wrong_history_continues() {
             Rivals { flaw: Some(flaw), has_late_notices, never_bootstraps, ..Rivals::new(2, 2, 5) };
         breaks(&format!("rivals, planted: {flaw:?}"), &model, expected);
     }
+}
+
+#[test]
+fn plan_from_the_future_must_not_end_a_serving_history() {
+    let flaw = Some(Flaw::FuturePlansCount);
+    let model = Rivals { flaw, clocks: [0, 100 * TICK, 0], ..Rivals::new(2, 1, 4) };
+    breaks("rivals, planted: a fast clock", &model, &[checks::FAST_CLOCK]);
 }

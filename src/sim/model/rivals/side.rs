@@ -5,7 +5,7 @@ use quorate_base::frame::lineage::Succession;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::generations::Holding;
 use quorate_base::link::Recency;
-use quorate_base::types::NodeId;
+use quorate_base::types::{NodeId, Timestamp};
 use quorate_control::forced_recovery::precedence::{
     self, Activity, Decisions, HistoryNotice, Listener, Record,
 };
@@ -31,6 +31,8 @@ pub(super) struct Side {
     /// The highest verdict that it has reached.
     pub(super) state: Verdict,
     pub(super) has_quorum: bool,
+    /// What its wall clock shows.
+    pub(super) now: Timestamp,
 }
 
 impl Side {
@@ -43,6 +45,7 @@ impl Side {
             activity: Activity::Starting,
             state: Verdict::GoOn,
             has_quorum: true,
+            now: Timestamp(0),
         }
     }
 
@@ -64,6 +67,11 @@ impl Side {
 
     pub(super) fn has_removed(&self, other: &Self) -> bool {
         self.history.removed[other.name]
+    }
+
+    /// Whether the newest plan of `other` lies in this side's future.
+    pub(super) fn is_before_plan_of(&self, other: &Self) -> bool {
+        other.history.facts.summary().is_some_and(|log| log.planned > self.now)
     }
 
     pub(super) fn elect(&mut self) {
@@ -133,8 +141,14 @@ impl Side {
             has_removed: self.history.removed[to],
             has_taken_votes: self.history.demoted[to],
             recalls: self.history.recalled[to],
+            doubts_plan: rule::doubts_plan(self.is_serving(), self.now, &summary(theirs)),
         };
         match flaw {
+            Some(Flaw::FuturePlansCount) => rule::Side { doubts_plan: false, ..side },
+            Some(Flaw::IdleSidesDoubt) => rule::Side {
+                doubts_plan: rule::doubts_plan(true, self.now, &summary(theirs)),
+                ..side
+            },
             Some(Flaw::ContestIsSilent) => rule::Side { counts: self.may_lead(), ..side },
             Some(Flaw::RemovalIsIgnored) => rule::Side { has_removed: false, ..side },
             Some(Flaw::PlansNeverExpire) => {

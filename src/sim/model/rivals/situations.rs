@@ -1,6 +1,5 @@
 //! Situations that operators meet. Each begins with `A` serving, and ends with a meeting.
 
-use super::Rivals;
 use super::checks::{meetings, winners};
 use super::world::Act::{
     Bootstrap, Command, Elect, Fork, ForkBehind, GoSolo, Hear, LoseQuorum, Poll, Recall, Remove,
@@ -8,6 +7,7 @@ use super::world::Act::{
 };
 use super::world::Verb::{Overwrite, Recover, RecoverFrom, Restore, TakeOver};
 use super::world::{Step, World};
+use super::{Flaw, Rivals};
 
 const A: usize = 0;
 const B: usize = 1;
@@ -107,4 +107,21 @@ fn recall_of_a_site_gives_up_only_the_commands_before_it() {
 #[test]
 fn overwrite_beats_a_recovery_that_it_names_whatever_the_clocks_say() {
     continues_with_clocks([0, 1000, 0], RECOVERED, &[(A, Poll(B)), (A, Fork(Overwrite, A))], &[A]);
+}
+
+#[test]
+fn restore_with_a_fast_clock_waits_for_the_cluster_that_serves() {
+    let restored = &[(A, Command), (A, Restart), (B, ForkBehind(RecoverFrom, A))];
+    continues_with_clocks([0, 1000, 0], restored, &[(A, Command)], &[A]);
+}
+
+#[test]
+fn restore_wins_over_slow_clocks_only_because_idle_sides_doubt_nothing() {
+    let restored = [(A, Command), (A, Restart), (B, ForkBehind(RecoverFrom, A))];
+    for (flaw, winner) in [(None, B), (Some(Flaw::IdleSidesDoubt), A)] {
+        let model = Rivals { clocks: [0, 1000, 0], flaw, ..Rivals::new(2, 0, 0) };
+        let step = |world: World, step: &Step| world.after(&model, *step).unwrap();
+        let world = restored.iter().fold(World::new(&model), step);
+        assert!(meetings(&model, &world.sides).iter().all(|it| winners(it) == [winner]));
+    }
 }

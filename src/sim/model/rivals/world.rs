@@ -164,6 +164,10 @@ impl World {
                 side.history.recalled[other] = true;
             }
         }
+        // Sides meet after the last step, and a plan takes the next instant after what it has seen.
+        for side in &mut world.sides {
+            side.now = Timestamp(world.time + TICK / 2 + model.clocks[side.name]);
+        }
         Some(world)
     }
 

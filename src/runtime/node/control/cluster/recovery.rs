@@ -17,11 +17,11 @@ use quorate_control::forced_recovery::survivor;
 use quorate_control::monitor::disk::DiskState;
 use quorate_host::config::Settings;
 use quorate_io::random::random_u64;
+use quorate_ops::admin::forks;
 use quorate_ops::admin::protocol::response::OfferedPlan;
 use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 use quorate_ops::admin::recovery::{
-    Plan, PlanRequest, PlannedMember, Progress, SurplusState, lost_forks, outdated_forks,
-    silent_majority, time_text,
+    Plan, PlanRequest, PlannedMember, Progress, SurplusState, silent_majority, time_text,
 };
 
 /// A plan that nobody has asked for during this time is dropped.
@@ -102,7 +102,7 @@ impl RecoveryHandler {
         let probe =
             self.check_silent(&plan, &request.down, addresses).map_err(Refusal::declined)?;
         self.state.lock().assumed_down.clone_from(&request.down);
-        let plan = self.describe(now, &plan, controller, words);
+        let plan = self.describe(&plan, controller, words);
         if is_take_over {
             self.take_over_token = Some(plan.token.clone());
         }
@@ -160,7 +160,6 @@ impl RecoveryHandler {
 
     fn describe(
         &self,
-        now: Nanos,
         plan: &survivor::Plan,
         controller: &Controller,
         words: &SharedWords,
@@ -172,12 +171,8 @@ impl RecoveryHandler {
             PlannedMember::new(member, reply.map(|(_, pre_vote)| *pre_vote), *log)
                 .rejoining(member.rejoins())
         };
-        let current = controller.comparisons(now);
-        let since_fork = if current.is_empty() && controller.superseded().is_some() {
-            outdated_forks(&controller.last_comparisons())
-        } else {
-            lost_forks(&current, false)
-        };
+        let has_forked = controller.history().superseded().is_some();
+        let since_fork = forks::lost(&forks::known(controller.history(), has_forked), has_forked);
         let plan = Plan {
             node: self.own.0,
             name: self.name.clone(),
@@ -207,14 +202,14 @@ fn check_disk(controller: &Controller) -> Result<(), Refusal> {
 }
 
 /// The admin command `recover surplus`.
-pub(crate) fn surplus(now: Nanos, controller: &Controller) -> SurplusState {
-    let surplus = controller.surplus();
+pub(crate) fn surplus(controller: &Controller) -> SurplusState {
+    let surplus = controller.history().surplus();
     SurplusState {
         is_apart: surplus != Surplus::None,
         is_known: surplus != Surplus::Unknown,
         is_whole_log: matches!(surplus, Surplus::Found(it) if it != Conflict::ExtraEntries),
-        is_longer: controller.has_longer_log(now),
-        leader: controller.leader_to_rejoin(now).map(|node| node.0),
+        is_longer: controller.history().has_longer_log(),
+        leader: controller.history().leader_to_rejoin().map(|node| node.0),
     }
 }
 

@@ -88,7 +88,8 @@ fn propose(now: Nanos, edit: SiteEdit, controller: &mut Controller) -> Answer {
 
 pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) -> Answer {
     let members = controller.members().list().sites().into_iter().flat_map(|all| all.members(site));
-    let resistance = members.filter_map(|node| Some((controller.resistance(now, node)?, node)));
+    let resistance =
+        members.filter_map(|node| Some((controller.history().resistance(node)?, node)));
     match resistance.min_by_key(|(why, _)| *why != Resistance::Leads) {
         None => propose(now, SiteEdit::Rejoin(site), controller),
         Some((Resistance::Leads, node)) => Err(Refusal::Declined(format!(

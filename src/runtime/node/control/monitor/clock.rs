@@ -74,13 +74,13 @@ impl ClockMonitor {
         self.guard.hear(SystemClock.now(), node, wall);
     }
 
-    /// Reads the host's clocks and publishes the time to use.
+    /// Reads the host's clocks, and publishes and returns the time to use.
     pub(crate) fn update(
         &mut self,
         members: &[Member],
         cluster: Timestamp,
         events: &mut EventSink,
-    ) {
+    ) -> Timestamp {
         let host = Anchor::measure(SystemClock);
         let now = host.monotonic;
         let jump = host.offset().saturating_sub(self.last.offset());
@@ -107,6 +107,7 @@ impl ClockMonitor {
         {
             events.cluster_time_ahead(ms);
         }
+        time
     }
 
     pub(crate) fn status(&self) -> Clock {
