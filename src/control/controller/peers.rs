@@ -171,8 +171,15 @@ impl Controller {
         // Before the other checks, because two histories may differ in their settings and releases too.
         let is_compatible = self.validator.constants().difference(&sender.constants).is_none();
         self.update_history().on_message(from, &envelope, sender, is_genuine, is_compatible);
+        // A survivor of another history must not finalize a cluster that was restored from a backup.
+        let is_own_generation =
+            envelope.leadership.generation == self.election.promised().generation;
         if let Some(release) = sender.release.filter(|_| is_genuine) {
-            self.levels.record(node, release.feature_level, release.finalizing);
+            self.levels.record(
+                node,
+                release.feature_level,
+                release.finalizing && is_own_generation,
+            );
             self.version_reports.hear(node, release.service_versions);
         }
         if let Err(refused) = self.validator.admit(&envelope, &sender.constants, is_genuine) {
@@ -197,10 +204,7 @@ impl Controller {
         if !self.skips.admit(now, node, sender.skipped) {
             return Admission::Consumed;
         }
-        // A survivor of another history must not finalize a cluster that was restored from a backup.
-        if let Some(release) = sender.release
-            && envelope.leadership.generation == self.election.promised().generation
-        {
+        if let Some(release) = sender.release.filter(|_| is_own_generation) {
             self.levels.follow_finalizing(release);
         }
         self.recovery.receive(&envelope);
