@@ -68,6 +68,7 @@ pub enum Report {
     Event(Event),
     /// A candidate has copied the whole log of a node that cannot lead.
     LogSynced,
+    CatchUpTooSlow(crate::catch_up::rates::Rates),
     /// A peer says that this node is no longer a member.
     Removed {
         by: NodeId,

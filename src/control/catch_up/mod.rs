@@ -16,9 +16,12 @@
 //!
 //! * At most one transfer runs at a time. Answers for another transfer number are ignored.
 //! * A catch-up gets only committed entries, unless its source is the leader that it follows.
+//! * No timeout of a transfer expires while bytes arrive from its source. After a silence, a catch-up
+//!   sends a probe, and repeats its requests only if the probe's answer overtakes theirs.
 //! * A fence cancels a catch-up for an older leadership.
 
 mod protocol;
+pub mod rates;
 mod snapshot;
 mod sources;
 #[cfg(test)]
@@ -62,11 +65,15 @@ const PAUSE_MAX_NS: u64 = Nanos::SECOND;
 /// The longest log sync, ns. Copied entries stay, and the next attempt continues after them.
 const SYNC_NS: u64 = 5 * Nanos::SECOND;
 
+/// The stall timeout while the source runs and its connection stands, ns. On a distant link with
+/// losses, TCP itself can pause for several seconds.
+pub const RETRANSMISSION_NS: u64 = 8 * Nanos::SECOND;
+
 /// The timeouts of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(clippy::struct_field_names)] // the suffix is the unit
 struct Timeouts {
-    /// An unanswered request is repeated after this, ns. The answer may merely be slow.
+    /// After this time without a byte, a request is repeated or a probe is sent, ns.
     silence_ns: u64,
     /// The timeout of the divergence search with a source that may not be running, ns.
     answer_ns: u64,
@@ -117,6 +124,8 @@ pub enum CatchUpInput {
         /// Its answer.
         answer: CatchUpAnswer,
     },
+    /// A part of an answer has come from this node. On a slow link, a whole piece takes seconds.
+    Arriving(NodeId),
     /// The connection to this node failed, so its outstanding requests are lost.
     Broken(NodeId),
     /// The result of storing a snapshot piece, or of looking for a partial snapshot.
@@ -186,6 +195,8 @@ pub struct CatchUpMachine {
     sync_stall_ns: u64,
     /// Keeps chunks alive until the core has answered, so that the core thread never frees them.
     held: VecDeque<Arc<[u8]>>,
+    /// The bytes of log and snapshots that all transfers have gained.
+    gained_bytes: u64,
     outputs: VecDeque<CatchUpOutput>,
 }
 
@@ -229,8 +240,12 @@ struct Transfer {
 impl Transfer {
     /// When the transfer fails unless it makes progress.
     fn timeout_at(&self) -> Nanos {
-        let patience_ns = match self.step {
-            Step::Match(_) if !self.is_present || self.has_broken => self.timeouts.answer_ns,
+        let is_connected = self.is_present && !self.has_broken;
+        let is_catch_up = self.purpose != Purpose::LeaderSync;
+        let patience_ns = match &self.step {
+            Step::Match(_) if !is_connected => self.timeouts.answer_ns,
+            Step::Receiving(Receiving { probe: Some(_), .. }) if is_connected => RETRANSMISSION_NS,
+            Step::Fetching(_) if is_connected && is_catch_up => RETRANSMISSION_NS,
             Step::Match(_) | Step::Core | Step::Receiving(_) | Step::Fetching(_) => {
                 self.timeouts.stall_ns
             }
@@ -279,8 +294,10 @@ struct Receiving {
     recovers: bool,
     /// No request is sent before this time, after an empty answer or a broken connection.
     hold_until: Nanos,
-    /// When the outstanding requests count as lost.
+    /// When the outstanding requests may be lost.
     lost_at: Nanos,
+    /// The position of the last request for no bytes. Its answer follows those of all earlier requests.
+    probe: Option<Position>,
     /// The transfer has come close to the end of the source's files, so its goal stays as it is.
     is_finishing: bool,
 }
@@ -300,6 +317,7 @@ impl Receiving {
             recovers: false,
             hold_until: now,
             lost_at: now,
+            probe: None,
             is_finishing: false,
         }
     }
@@ -308,6 +326,7 @@ impl Receiving {
     fn clear_requests(&mut self, at: Nanos) {
         self.asked = self.next;
         self.asks.clear();
+        self.probe = None;
         self.recovers = true;
         self.hold_until = at;
     }
@@ -354,6 +373,7 @@ impl CatchUpMachine {
             wants_snapshot: false,
             sync_stall_ns: SYNC_TIMEOUTS.stall_ns,
             held: VecDeque::new(),
+            gained_bytes: 0,
             outputs: VecDeque::new(),
         }
     }
@@ -388,6 +408,7 @@ impl CatchUpMachine {
                 self.outputs.push_back(CatchUpOutput::ToCore(order));
             }
             CatchUpInput::Answered { from, answer } => self.on_answer(now, from, answer),
+            CatchUpInput::Arriving(node) => self.on_arriving(now, node),
             CatchUpInput::Broken(node) => self.on_broken(now, node),
             CatchUpInput::Fetched { number, what } => self.on_fetched(now, number, what),
             CatchUpInput::NotInstalled => self.not_installed(now),
@@ -444,6 +465,10 @@ impl CatchUpMachine {
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.behind.is_some()
+    }
+
+    pub(crate) const fn gained_bytes(&self) -> u64 {
+        self.gained_bytes
     }
 
     fn start_sync(&mut self, now: Nanos, from: NodeId, recency: Recency) {
@@ -681,6 +706,13 @@ impl CatchUpMachine {
     ) {
         let Some(pull) = &mut self.pull else { return };
         let Step::Receiving(receiving) = &mut pull.step else { return };
+        if bytes.is_empty() && receiving.probe == Some(from) {
+            // If the answers before it have come, the silence was only TCP's own pause.
+            if receiving.next < from {
+                receiving.clear_requests(now);
+            }
+            return;
+        }
         if pull.purpose == Purpose::LeaderSync {
             let wanted = pull.goal.0.saturating_sub(from.0);
             if wanted < bytes.len() as u64 {
@@ -708,6 +740,7 @@ impl CatchUpMachine {
             }
             return self.continue_transfer(now);
         }
+        self.gained_bytes += bytes.len() as u64;
         let piece = Piece { from, bytes, committed };
         (receiving.next, receiving.recovers) = (piece.end(), false);
         receiving.lost_at = now.plus(pull.timeouts.silence_ns);
@@ -722,6 +755,20 @@ impl CatchUpMachine {
             self.outputs.push_back(CatchUpOutput::Event(event));
         }
         self.continue_transfer(now);
+    }
+
+    /// The bytes may answer an earlier transfer, and then this one's answers are queued behind them.
+    fn on_arriving(&mut self, now: Nanos, node: NodeId) {
+        let Some(pull) = self.pull.as_mut().filter(|pull| pull.from == node) else { return };
+        let silent_at = now.plus(pull.timeouts.silence_ns);
+        match &mut pull.step {
+            Step::Core => return,
+            Step::Match(_) => pull.ask_at = silent_at,
+            Step::Receiving(receiving) => receiving.lost_at = silent_at,
+            Step::Fetching(fetch) => fetch.lost_at = silent_at,
+        }
+        pull.moved = now;
+        pull.has_broken = false;
     }
 
     fn on_broken(&mut self, now: Nanos, node: NodeId) {
@@ -772,7 +819,18 @@ impl CatchUpMachine {
                     }
                 }
                 if !receiving.asks.is_empty() && now >= receiving.lost_at {
-                    receiving.clear_requests(now);
+                    // A log sync has no time for the probe's round trip.
+                    if pull.purpose == Purpose::LeaderSync {
+                        receiving.clear_requests(now);
+                    } else {
+                        let at = receiving.asked;
+                        let range =
+                            RangeRequest { number, purpose: pull.purpose, from: at, to: at };
+                        self.outputs
+                            .push_back(CatchUpOutput::Ask(from, CatchUpRequest::Range(range)));
+                        receiving.probe = Some(at);
+                        receiving.lost_at = now.plus(silence_ns);
+                    }
                 }
                 let limit = receiving.limit(pull.goal);
                 while now >= receiving.hold_until && receiving.asked < limit {

@@ -173,8 +173,12 @@ pub(super) struct Fetch {
     /// or their repetition. Asking again for each would multiply them (as `recover` of RFC 6582 §3.2).
     recover: Option<u64>,
     hold_until: Nanos,
-    /// When the outstanding requests count as lost.
-    lost_at: Nanos,
+    /// When the outstanding requests may be lost.
+    pub(super) lost_at: Nanos,
+    /// The unanswered requests for the last byte, each of which is answered after all earlier requests.
+    probes: u32,
+    /// The value of `asked` at the first of them.
+    probed: u64,
     whole: bool,
 }
 
@@ -193,6 +197,8 @@ impl Fetch {
             recover: None,
             hold_until: now,
             lost_at: now,
+            probes: 0,
+            probed: 0,
             whole: false,
         }
     }
@@ -207,6 +213,7 @@ impl Fetch {
         self.recover = self.recover.max(self.asks.back().copied());
         self.asked = self.end;
         self.asks.clear();
+        self.probes = 0;
         self.hold_until = at;
     }
 
@@ -240,6 +247,18 @@ impl Fetch {
         silence_ns: u64,
     ) -> Option<SnapshotRequest> {
         if !self.asks.is_empty() && now >= self.lost_at {
+            if let Some(at_most) = self.position {
+                if self.probes == 0 {
+                    self.probed = self.asked;
+                }
+                self.probes += 1;
+                self.lost_at = now.plus(silence_ns);
+                return Some(SnapshotRequest {
+                    number,
+                    at_most,
+                    from: self.total.saturating_sub(1),
+                });
+            }
             self.clear_requests(now);
         }
         if now < self.hold_until || !self.wants_more() {
@@ -271,7 +290,11 @@ impl Fetch {
         while self.asks.front().is_some_and(|&asked| asked <= end) {
             self.asks.pop_front();
         }
-        if anew || (!more && Some(end) > self.recover) {
+        // A piece that does not continue the snapshot answers a probe, or follows a gap.
+        let is_probe = !more && self.probes > 0;
+        self.probes -= u32::from(is_probe);
+        let has_gap = if is_probe { end < self.probed } else { !more && Some(end) > self.recover };
+        if anew || has_gap {
             self.recover = None;
             self.clear_requests(now);
         } else if more {
@@ -370,7 +393,9 @@ impl CatchUpMachine {
                 self.fail(now, CatchUpFailure::NothingMore);
             }
             Fetched::Part { position, total, end } => {
+                let before = fetch.end;
                 if fetch.record_stored(now, position, total, end) {
+                    self.gained_bytes += if asked { end.saturating_sub(before) } else { 0 };
                     pull.moved = now;
                     if asked {
                         self.report_fetched(from, position);

@@ -695,3 +695,54 @@ fn wanted_snapshot_is_given_up_only_if_the_leader_has_none() {
     let next = fetched(&mut catch_up, now, number, Fetched::Nothing);
     assert!(matches!(next[..], [CatchUpOutput::ToCore(ControlToCore::TakeOver { .. })]));
 }
+
+#[test]
+fn piece_that_arrives_slowly_is_not_requested_again() {
+    let mut catch_up = new();
+    behind(&mut catch_up, Nanos(0), 3 * PIECE);
+    let (number, from) = match_up(&mut catch_up, Nanos(0), CATCH_UP(), 0, 9 * PIECE);
+    stands(&mut catch_up, Nanos(0), number, 0);
+    for step in 1..=60 {
+        catch_up.handle(Nanos(step * 500 * MS), CatchUpInput::Arriving(from));
+        assert_eq!(outputs(&mut catch_up), []);
+    }
+    let emitted = bytes(&mut catch_up, Nanos(30_000 * MS), number, 0, PIECE, 9 * PIECE);
+    assert_eq!(given(&emitted), [(0, PIECE)]);
+}
+
+#[test]
+fn log_is_requested_again_only_if_a_probe_overtakes_it() {
+    for (answered, repeated) in [(2, vec![]), (1, vec![(PIECE, 2 * PIECE)])] {
+        let mut catch_up = new();
+        behind(&mut catch_up, Nanos(0), PIECE);
+        let (number, _) = match_up(&mut catch_up, Nanos(0), CATCH_UP(), 0, 2 * PIECE);
+        stands(&mut catch_up, Nanos(0), number, 0);
+        catch_up.note_presence(Nanos(0), |_| true);
+        let now = Nanos(RETRANSMISSION_NS - 1);
+        for at in [CATCH_UP_TIMEOUTS.silence_ns, now.0] {
+            catch_up.handle(Nanos(at), CatchUpInput::Tick);
+            assert_eq!(asked(&outputs(&mut catch_up)), [(2 * PIECE, 2 * PIECE)]);
+        }
+        for piece in 0..answered {
+            bytes(&mut catch_up, now, number, piece * PIECE, PIECE, 2 * PIECE);
+        }
+        assert_eq!(asked(&bytes(&mut catch_up, now, number, 2 * PIECE, 0, 2 * PIECE)), repeated);
+    }
+}
+
+#[test]
+fn snapshot_is_requested_again_only_if_a_probe_overtakes_it() {
+    let window = LANE_PIECES_MAX as u64;
+    for (answered, repeated) in [(window, 0), (1, LANE_PIECES_MAX)] {
+        let (mut catch_up, number) = syncing_from_a_short_log();
+        let part = |end| Fetched::Part { position: Position(6000), total: 99 * PIECE, end };
+        fetched(&mut catch_up, Nanos(0), number, part(0));
+        let now = Nanos(CATCH_UP_TIMEOUTS.silence_ns);
+        catch_up.handle(now, CatchUpInput::Tick);
+        assert_eq!(outputs(&mut catch_up).len(), 1);
+        for piece in 1..=answered {
+            fetched(&mut catch_up, now, number, part(piece * PIECE));
+        }
+        assert_eq!(fetched(&mut catch_up, now, number, part(answered * PIECE)).len(), repeated);
+    }
+}

@@ -41,6 +41,7 @@ pub use crate::history::next_step::{Advice, Incomplete};
 
 use self::peers::Addresses;
 use crate::admission::{GroupConstants, PeerValidator};
+use crate::catch_up::rates::{RateWatch, Sample};
 use crate::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
 use crate::cluster::feature_level::FeatureLevels;
 use crate::cluster::limits::Limits;
@@ -148,6 +149,7 @@ pub struct Controller {
     now: Nanos,
     election: Election,
     catch_up: CatchUpMachine,
+    catch_up_rates: RateWatch,
     members: Changes,
     addresses: Addresses,
     validator: PeerValidator,
@@ -202,6 +204,7 @@ impl Controller {
             now,
             election,
             catch_up: CatchUpMachine::new(seed, own, nodes),
+            catch_up_rates: RateWatch::default(),
             addresses: Addresses::new(settings.members.list()),
             members: settings.members,
             validator: PeerValidator::new(settings.constants),
@@ -397,6 +400,14 @@ impl Controller {
         self.levels.switch(now, &self.election, self.members.list(), &mut self.outputs);
         self.catch_up.note_presence(now, |node| self.election.is_present(node));
         self.catch_up.handle(now, CatchUpInput::Tick);
+        let sample = self.catch_up.is_behind().then(|| Sample {
+            at: now,
+            leader_commit: position(&self.shared.words().leader_commit),
+            gained_bytes: self.catch_up.gained_bytes(),
+        });
+        if let Some(rates) = self.catch_up_rates.look(sample) {
+            self.outputs.report(Report::CatchUpTooSlow(rates));
+        }
         for (node, message) in self.skips.tick(now, self.members.list(), &mut self.outputs) {
             self.send(node, &Datagram::Skip(self.own, message));
         }

@@ -23,7 +23,7 @@ use crate::catch_up::{CatchUpAnswer, CatchUpInput, CatchUpRequest, RangeRequest}
 use quorate_base::link::{Purpose, RepairCommand, RepairReport};
 use quorate_base::types::{Nanos, NodeId, Position};
 
-/// How long a peer may take to answer before the next is asked, ns. It allows for the peer's rate limit.
+/// How long a peer may send nothing before the next is asked, ns. It allows for the peer's rate limit.
 const ANSWER_NS: u64 = 2 * Nanos::SECOND;
 /// The first wait after a failed repair, ns. It doubles with each failure.
 const AGAIN_NS: u64 = 500 * Nanos::MILLISECOND;
@@ -279,6 +279,11 @@ impl Repairs {
         match news {
             CatchUpInput::Answered { from: node, answer } if *node == question.node => {
                 self.on_answer(now, question, answer);
+            }
+            CatchUpInput::Arriving(node) if *node == question.node => {
+                if let Some(current) = &mut self.current {
+                    current.question = Some(Question { until: now.plus(ANSWER_NS), ..question });
+                }
             }
             CatchUpInput::Broken(node) if *node == question.node => self.silent(now, question),
             _ => {}

@@ -242,3 +242,16 @@ fn only_a_starting_node_asks_for_uncommitted_bytes_after_a_failed_attempt() {
         assert_eq!(purposes, expected);
     }
 }
+
+#[test]
+fn peer_whose_answer_is_arriving_is_not_replaced() {
+    let mut repairs = machine();
+    repairs.handle(Nanos(1), RepairReport::Damaged(BASE));
+    needs(&mut repairs, 2);
+    let (peer, _) = asked(&mut repairs).unwrap();
+    repairs.lane(Nanos(ANSWER_NS), &CatchUpInput::Arriving(peer));
+    repairs.tick(Nanos(2 * ANSWER_NS - 1));
+    assert_eq!(asked(&mut repairs), None);
+    repairs.tick(Nanos(2 * ANSWER_NS));
+    assert!(asked(&mut repairs).is_some());
+}

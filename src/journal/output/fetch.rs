@@ -140,6 +140,13 @@ impl HistoryFetch {
         None
     }
 
+    /// A part of an answer has come from `peer`, so its link is only slow.
+    pub fn arriving(&mut self, now: Nanos, peer: NodeId) {
+        if let Some(round) = self.round.as_mut().filter(|round| round.peers.last() == Some(&peer)) {
+            round.deadline = round.deadline.map(|_| now.plus(ANSWER_NS));
+        }
+    }
+
     fn holes(&self) -> Vec<Range<u64>> {
         self.history.0.lock().holes.for_peers().collect()
     }

@@ -26,8 +26,7 @@ use core::cmp::Ordering;
 use std::io::{self, ErrorKind};
 
 use super::{
-    BlockCheck, SNAPSHOT_PAGE_BYTES, SnapshotReader, Stamp, parse_snapshot_name, snapshot_name,
-    snapshots,
+    BlockCheck, SNAPSHOT_PAGE_BYTES, Stamp, parse_snapshot_name, snapshot_name, snapshots,
 };
 use crate::quarantine_name;
 use crate::segment::file::{file_bytes, seal_base, write_seal, write_zeroes};
@@ -67,7 +66,7 @@ impl IncomingSettings {
 }
 
 /// Base of the segment that goes with a snapshot at `position`.
-fn base_of(position: Position, segment_bytes: u64) -> Position {
+pub(super) fn base_of(position: Position, segment_bytes: u64) -> Position {
     seal_base(position, Position(0), segment_bytes)
 }
 
@@ -77,45 +76,8 @@ fn log_bytes(position: Position, segment_bytes: u64) -> u64 {
 }
 
 /// The length of the whole transfer.
-fn total_bytes(stamp: &Stamp, position: Position, segment_bytes: u64) -> u64 {
+pub(super) fn total_bytes(stamp: &Stamp, position: Position, segment_bytes: u64) -> u64 {
     stamp.file_bytes().saturating_add(log_bytes(position, segment_bytes))
-}
-
-/// Reads up to `bytes` bytes, from offset `from`, of the transfer of the snapshot at `at_most`. If
-/// that snapshot is gone, returns the start of the next older one, or an empty piece.
-///
-/// # Errors
-/// Any I/O error.
-pub fn read_piece<D: Disk>(
-    disk: &D,
-    settings: &IncomingSettings,
-    at_most: Position,
-    from: u64,
-    bytes: u64,
-) -> io::Result<Piece> {
-    let IncomingSettings { group, segment_bytes, .. } = *settings;
-    let below = snapshots(disk)?.into_iter().rev().filter(|&position| position <= at_most);
-    for position in below {
-        // Skip a snapshot whose stamp is corrupt.
-        let Ok(reader) = SnapshotReader::open(disk, group, position) else { continue };
-        let snapshot = reader.stamp().file_bytes();
-        let total = total_bytes(reader.stamp(), position, segment_bytes);
-        let from = if position == at_most { from.min(total) } else { 0 };
-        let length = bytes.min(total - from);
-        let mut piece = vec![0; length as usize];
-        let of_snapshot = snapshot.saturating_sub(from).min(length) as usize;
-        let (head, rest) = piece.split_at_mut(of_snapshot);
-        let mut whole = disk.open(&snapshot_name(position))?.read_at(head, from)? == head.len();
-        if !rest.is_empty() {
-            let name = segment_name(base_of(position, segment_bytes));
-            let offset = from.max(snapshot) - snapshot;
-            whole &= disk.open(&name)?.read_at(rest, offset)? == rest.len();
-        }
-        if whole {
-            return Ok(Piece { position, total, from, bytes: piece });
-        }
-    }
-    Ok(Piece { position: Position(0), total: 0, from: 0, bytes: Vec::new() })
 }
 
 /// Receives one snapshot at a time.

@@ -22,6 +22,7 @@
 #[doc(hidden)]
 pub mod history;
 pub mod incoming;
+pub mod outgoing;
 #[cfg(test)]
 mod tests;
 

@@ -39,6 +39,8 @@ pub(crate) enum CatchUpMessage {
         number: u64,
         text: String,
     },
+    /// A part of a frame has come over a narrow link.
+    Arriving,
     /// The connection to the sender broke.
     Broken,
 }
@@ -152,6 +154,9 @@ impl World {
                 CatchUpMessage::Said { number, text } => {
                     self.receive_key_answer(node, peer, number, &text)?;
                 }
+                CatchUpMessage::Arriving => {
+                    self.handle_catch_up_input(node, CatchUpInput::Arriving(peer));
+                }
                 CatchUpMessage::Broken => {
                     self.handle_catch_up_input(node, CatchUpInput::Broken(peer));
                 }
@@ -244,7 +249,7 @@ impl World {
             CatchUpMessage::Said { number, text } => {
                 (ReadingEnd::Asker, wire::CatchUpMessage::Said { number, text })
             }
-            CatchUpMessage::Broken => unreachable!("no node sends it"),
+            CatchUpMessage::Arriving | CatchUpMessage::Broken => unreachable!("no node sends it"),
         };
         let mut bytes = Vec::new();
         wire::encode(&mut bytes, &message, to, &self.catch_up_nodes(from));
@@ -258,6 +263,10 @@ impl World {
         for delivery in deliveries.into_iter().flatten() {
             let at = self.now.plus(delivery.after_ns);
             let at = self.paths.narrow.queue_frame(at, (from, to), bytes.len());
+            for before_ns in self.paths.narrow.parts_of(to, bytes.len()) {
+                let message = CatchUpMessage::Arriving;
+                self.schedule(Nanos(at.0 - before_ns), Event::CatchUp { from, to, message });
+            }
             self.schedule(at, Event::Frame { from, to, end, bytes: Rc::clone(&bytes) });
         }
     }

@@ -60,6 +60,7 @@ use quorate_journal::repair::worker::RepairWorker;
 use quorate_journal::segment::allocator::SegmentAllocator;
 use quorate_journal::snapshot::SNAPSHOT_FOLDER;
 use quorate_journal::snapshot::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
+use quorate_journal::snapshot::outgoing::Outgoing;
 use quorate_journal::state::node_state::{BootId, NodeStateStore};
 use quorate_journal::state::start_notes::StartNotes;
 use quorate_journal::storage::memory_disk::{MemoryDisk, MemoryFile};
@@ -142,6 +143,7 @@ pub(crate) struct Process {
     pub(crate) recorder: Option<Recorder<MemoryDisk>>,
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
     pub(crate) clock_guard: ClockGuard,
+    pub(crate) outgoing: Outgoing<MemoryFile>,
     /// The name of the last requested member change.
     pub(crate) change: Option<&'static str>,
     /// The control thread's copy of the locations.
@@ -625,6 +627,7 @@ impl Machine {
             core,
             clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
             incoming: Incoming::new(incoming_settings(plan)),
+            outgoing: Outgoing::new(incoming_settings(plan)),
             worker: Worker::of(plan, self, &shared, &floor, &skipped),
             skipped,
             change: None,

@@ -151,6 +151,10 @@ impl World {
                     machine.lane(local, &CatchUpInput::Answered { from, answer });
                     continue;
                 }
+                CatchUpMessage::Arriving => {
+                    machine.lane(local, &CatchUpInput::Arriving(from));
+                    continue;
+                }
                 CatchUpMessage::Broken => {
                     machine.lane(local, &CatchUpInput::Broken(from));
                     continue;

@@ -1,5 +1,5 @@
 //! After the faults, a member is away while the clients write. It returns over a link of limited
-//! bandwidth, and the clients go on writing.
+//! bandwidth, and the clients go on writing. In some runs that link has 500 kbit/s, and they write less.
 //!
 //! # Invariants
 //!
@@ -13,6 +13,7 @@ use quorate_base::types::{Nanos, Position};
 
 /// The mean size of all commands between two runs of the chore, which makes 400 kB a second.
 const LOOK_BYTES: usize = 8000;
+const SLOW_COMMAND_BYTES: usize = 16;
 const THINK_NS: u64 = 3 * Nanos::MILLISECOND;
 const AWAY_NS_MAX: u64 = 2 * Nanos::SECOND;
 /// The longest round of a member that has caught up.
@@ -28,6 +29,8 @@ pub(super) struct Trial {
     left_at: Position,
     /// The end and the start time of the current round, once the member is back.
     round: Option<(Position, Nanos)>,
+    /// If the link is slow: the log that the member lacked when it returned.
+    backlog: Option<u64>,
     /// The plan's values before the load began.
     think_ns: u64,
     command_bytes_max: usize,
@@ -35,11 +38,15 @@ pub(super) struct Trial {
 
 impl World {
     pub(super) fn try_narrow_link(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(Trial { node, left_at, round, .. }) = self.operator.link else {
+        let Some(Trial { node, left_at, round, backlog, .. }) = self.operator.link else {
             self.operator.link = self.begin_link_trial();
             return Ok(self.operator.link.is_none());
         };
-        self.allow_commands(self.commands_per_look());
+        if backlog.is_none() {
+            self.allow_commands(self.commands_per_look());
+        } else if self.operator.random.below(4 * self.plan.clients as u64) == 0 {
+            self.allow_commands(1);
+        }
         let commit = self.highest_commit();
         let grown = commit.0.saturating_sub(left_at.0);
         let Some((goal, since)) = round else {
@@ -47,6 +54,11 @@ impl World {
             let enough = (4 * self.plan.window_bytes).max(5 * self.plan.retention_bytes);
             if grown > enough || waited_ns > AWAY_NS_MAX {
                 self.paths.heal();
+                if self.plan.chance("slow-link", 25) {
+                    self.paths.narrow.slow_down();
+                    self.plan.command_bytes_max = SLOW_COMMAND_BYTES;
+                    self.operator.link.as_mut().expect("the trial has begun").backlog = Some(grown);
+                }
                 self.begin_round(commit);
             }
             return Ok(false);
@@ -60,7 +72,8 @@ impl World {
             self.begin_round(commit);
         }
         let needed_ns = MARGIN * self.paths.narrow.time_ns(grown);
-        let is_late = waited_ns > DEADLINE_NS;
+        let backlog_ns = (MARGIN + 1) * self.paths.narrow.time_ns(backlog.unwrap_or(0));
+        let is_late = waited_ns > DEADLINE_NS + backlog_ns;
         if is_late && needed_ns > waited_ns {
             self.coverage.hit("link-too-narrow", 1);
             return Ok(self.end_link_trial());
@@ -87,6 +100,7 @@ impl World {
             node,
             left_at: self.highest_commit(),
             round: None,
+            backlog: None,
             think_ns: core::mem::replace(&mut self.plan.think_ns, THINK_NS),
             command_bytes_max: core::mem::replace(&mut self.plan.command_bytes_max, bytes_max),
         })

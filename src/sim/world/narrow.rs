@@ -10,6 +10,10 @@ use quorate_base::types::Nanos;
 
 /// The bandwidths that a seed chooses from: 20, 50 and 100 Mbit/s.
 const BYTES_PER_SECOND: [u64; 3] = [2_500_000, 6_250_000, 12_500_000];
+/// The bandwidth of some trials: 500 kbit/s. A whole piece then takes two seconds.
+const SLOW_BYTES_PER_SECOND: u64 = 62_500;
+/// The time between two parts of a frame that the receiver notices.
+const PART_NS: u64 = 40 * Nanos::MILLISECOND;
 /// A datagram that would wait for longer is dropped.
 const QUEUE_NS: u64 = 50 * Nanos::MILLISECOND;
 
@@ -36,6 +40,16 @@ impl NarrowLink {
 
     pub(crate) const fn time_ns(&self, bytes: u64) -> u64 {
         bytes * Nanos::SECOND / self.bytes_per_second
+    }
+
+    pub(crate) const fn slow_down(&mut self) {
+        self.bytes_per_second = SLOW_BYTES_PER_SECOND;
+    }
+
+    /// How long before its end each part of a frame arrives at `to`.
+    pub(crate) fn parts_of(&self, to: usize, bytes: usize) -> impl Iterator<Item = u64> + use<> {
+        let time_ns = if Some(to) == self.node { self.time_ns(bytes as u64) } else { 0 };
+        (PART_NS..time_ns).step_by(PART_NS as usize)
     }
 
     /// Queues a datagram. Returns the added delay, or `None` if the queue is full.

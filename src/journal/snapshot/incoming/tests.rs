@@ -1,9 +1,11 @@
 use super::*;
 use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use crate::snapshot::outgoing::{Outgoing, read_piece};
 use crate::snapshot::{SNAPSHOT_FOLDER, verify};
 use crate::storage::memory_disk::MemoryDisk;
 use crate::sync::loss::count_log;
 use quorate_base::frame::Predecessor;
+use quorate_base::types::Nanos;
 
 const PIECE: u64 = 50_000;
 const SETTINGS: IncomingSettings =
@@ -275,4 +277,24 @@ fn transfer_and_installation_survive_a_power_loss_at_any_step() {
             return;
         }
     }
+}
+
+#[test]
+fn snapshot_that_is_deleted_during_its_transfer_still_arrives() {
+    let (theirs, places) = source();
+    let position = places[1].position;
+    let mut outgoing = Outgoing::new(SETTINGS);
+    let mut incoming = Incoming::new(SETTINGS);
+    let disk = MemoryDisk::new();
+    let first = outgoing.read(&theirs.disk, Nanos(0), position, 0, PIECE).unwrap();
+    let mut taken = incoming.take(&disk, &first).unwrap();
+    theirs.disk.remove(&snapshot_name(position)).unwrap();
+    while let Taken::Part { position, end, .. } = taken {
+        let piece = outgoing.read(&theirs.disk, Nanos(0), position, end, PIECE).unwrap();
+        taken = incoming.take(&disk, &piece).unwrap();
+    }
+    assert_eq!(taken, Taken::Whole(position));
+    outgoing.close_unused(Nanos(3600 * Nanos::SECOND));
+    let piece = outgoing.read(&theirs.disk, Nanos(0), position, 0, PIECE).unwrap();
+    assert_eq!(piece.position, places[0].position);
 }

@@ -12,7 +12,7 @@ use quorate_control::catch_up::wire::{
     CatchUpError, CatchUpMessage, CatchUpNodes, LANE_BODY_BYTES_MAX, LANE_HEADER_BYTES,
     LANE_REQUEST_BYTES_MAX, ReadingEnd, decode, encode,
 };
-use quorate_control::catch_up::{RangeRequest, SnapshotRequest};
+use quorate_control::catch_up::{RETRANSMISSION_NS, RangeRequest, SnapshotRequest};
 use quorate_host::environment::catch_up::CatchUpStream;
 use quorate_host::environment::tls::{TlsFault, is_tls};
 use quorate_ops::catch_up_rate::Pace;
@@ -21,10 +21,12 @@ use quorate_ops::catch_up_rate::Pace;
 const FIRST_WORD_NS: u64 = 3 * Nanos::SECOND;
 /// An idle connection is closed after this many nanoseconds.
 const IDLE_NS: u64 = 30 * Nanos::SECOND;
-/// The longest stall while connecting or sending, in nanoseconds.
+/// The longest stall while connecting or sending, until a frame has come, in nanoseconds.
 const WRITE_NS: u64 = 2 * Nanos::SECOND;
-/// A request must get a response, even an empty one, within this many nanoseconds.
+/// The first request must get a response, even an empty one, within this many nanoseconds.
 const ANSWER_NS: u64 = 3 * Nanos::SECOND;
+/// The time between two reports that a frame is still arriving, in nanoseconds.
+const ARRIVING_NS: u64 = 20 * Nanos::MILLISECOND;
 /// No more data is read from files while this many bytes are unsent.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The most queued requests: a peer's full pipeline, and one retransmission of it.
@@ -76,6 +78,10 @@ pub(crate) struct Connection {
     /// The stream may have unread bytes.
     more: bool,
     heard: Nanos,
+    /// The time up to which the control thread knows that bytes arrive.
+    reported: Nanos,
+    /// A valid frame has come, so the path works, and a silence may be a pause of TCP.
+    has_worked: bool,
     /// When bytes were last sent, or were queued on an empty buffer.
     moved: Nanos,
     /// When the oldest unanswered request was sent.
@@ -122,6 +128,8 @@ impl Connection {
             ranges: VecDeque::new(),
             more: true,
             heard: now,
+            reported: now,
+            has_worked: false,
             moved: now,
             asked: None,
             paced: false,
@@ -169,8 +177,11 @@ impl Connection {
 
     fn ends_at(&self) -> Nanos {
         let never = Nanos(u64::MAX);
-        let write = if self.output.is_empty() { never } else { self.moved.plus(WRITE_NS) };
-        let answer = self.asked.map_or(never, |asked| asked.max(self.heard).plus(ANSWER_NS));
+        let patience = |first_ns| if self.has_worked { RETRANSMISSION_NS } else { first_ns };
+        let write =
+            if self.output.is_empty() { never } else { self.moved.plus(patience(WRITE_NS)) };
+        let answer =
+            self.asked.map_or(never, |asked| asked.max(self.heard).plus(patience(ANSWER_NS)));
         let silent = if self.node.is_none() { FIRST_WORD_NS } else { IDLE_NS };
         write.min(answer).min(self.heard.max(self.moved).plus(silent))
     }
@@ -213,6 +224,16 @@ impl Connection {
         Ok(messages)
     }
 
+    /// The peer, if it is time to report that its answers are still arriving.
+    pub(crate) fn take_arriving(&mut self) -> Option<NodeId> {
+        let is_due =
+            self.end == ReadingEnd::Asker && self.heard.since(self.reported) >= ARRIVING_NS;
+        if is_due {
+            self.reported = self.heard;
+        }
+        self.node.filter(|_| is_due)
+    }
+
     /// Decodes the complete frames in the input buffer, and keeps the remainder.
     fn cut(
         &mut self,
@@ -225,6 +246,7 @@ impl Connection {
         {
             start += frame.bytes;
             self.asked = None;
+            self.has_worked = true;
             messages.push((frame.from, frame.message));
         }
         self.input.copy_within(start..self.filled, 0);

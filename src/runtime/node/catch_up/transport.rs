@@ -39,7 +39,8 @@ use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
 use quorate_journal::Disk;
 use quorate_journal::segment::files::LogFiles;
-use quorate_journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece};
+use quorate_journal::snapshot::incoming::{Incoming, IncomingSettings};
+use quorate_journal::snapshot::outgoing::Outgoing;
 use quorate_ops::catch_up_rate::{Pace, read_range};
 
 const LISTENER: Token = Token(0);
@@ -165,6 +166,7 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     buffer: Arc<[u8]>,
     /// The snapshot that is being received.
     incoming: Incoming<D::File>,
+    outgoing: Outgoing<D::File>,
     /// The numbers of the first and the last snapshot request that was made for a repair.
     of_repair: Option<(u64, u64)>,
     output: Option<OutputTransfer>,
@@ -201,6 +203,7 @@ impl<D: Disk> CatchUpTransport<D> {
         let pace = Pace::for_members(settings.bytes_per_second);
         let carrier = Self {
             incoming: Incoming::new(settings.incoming()),
+            outgoing: Outgoing::new(settings.incoming()),
             settings,
             disk,
             shared,
@@ -248,6 +251,7 @@ impl<D: Disk> CatchUpTransport<D> {
                 self.turn(now, token);
             }
             self.fetch_output(now);
+            self.outgoing.close_unused(now);
         }
         self.send_last_answers();
     }
@@ -457,7 +461,13 @@ impl<D: Disk> CatchUpTransport<D> {
     fn listen(&mut self, now: Nanos, token: usize) -> Result<(), Ending> {
         let nodes = self.nodes();
         let Some(connection) = self.connections.get_mut(&token) else { return Ok(()) };
-        for (from, message) in connection.take(now, &nodes)? {
+        let messages = connection.take(now, &nodes)?;
+        // The answers need the room in the queue more, and prove the same.
+        if let Some(node) = connection.take_arriving().filter(|_| self.news.is_empty()) {
+            self.tell(CatchUpInput::Arriving(node));
+            self.output_arriving(now, node);
+        }
+        for (from, message) in messages {
             self.identify(token, from)?;
             self.taken(token, from, message)?;
         }
@@ -577,7 +587,12 @@ impl<D: Disk> CatchUpTransport<D> {
                     let segment_bytes = self.settings.segment_bytes;
                     read_range(&self.disk, segment_bytes, source, &range, &mut self.buffer)
                 }
-                Wanted::Snapshot(request) => part(&self.disk, &self.settings, &request),
+                Wanted::Snapshot(SnapshotRequest { number, at_most, from }) => {
+                    let piece =
+                        self.outgoing.read(&self.disk, now, at_most, from, LANE_PIECE_BYTES);
+                    // After a read error, the part is empty.
+                    CatchUpAnswer::Part { number, piece: piece.unwrap_or_default() }
+                }
                 Wanted::Output { number, ref request } => {
                     let output = self.output.as_mut().ok_or(Ending::Refused(Refused::Garbage))?;
                     let log = LogFiles::new(&self.disk, self.settings.segment_bytes);
@@ -630,17 +645,6 @@ impl<D: Disk> CatchUpTransport<D> {
         }
         self.control.wake();
     }
-}
-
-/// Reads the requested part of a snapshot. After a read error, the part is empty.
-fn part<D: Disk>(
-    disk: &D,
-    settings: &TransferSettings,
-    request: &SnapshotRequest,
-) -> CatchUpAnswer {
-    let SnapshotRequest { number, at_most, from } = *request;
-    let piece = read_piece(disk, &settings.incoming(), at_most, from, LANE_PIECE_BYTES);
-    CatchUpAnswer::Part { number, piece: piece.unwrap_or_default() }
 }
 
 impl TransferSettings {

@@ -113,6 +113,7 @@ impl ControlThread {
                 self.cluster.group_stop.report_failure(&absent, events);
             }
             Report::Removed { by } => events.removal_reported(by),
+            Report::CatchUpTooSlow(rates) => events.catch_up_too_slow(rates.received, rates.growth),
             Report::FewVoters { voters, configured } => events.few_voters(voters, configured),
             Report::SplitBrain { node, generation } => events.split_brain(node, generation),
             Report::SplitBrainEnded => events.split_brain_ended(),

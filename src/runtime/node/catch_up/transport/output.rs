@@ -73,6 +73,12 @@ impl<D: Disk> CatchUpTransport<D> {
         }
     }
 
+    pub(super) fn output_arriving(&mut self, now: Nanos, peer: NodeId) {
+        if let Some(output) = &mut self.output {
+            output.fetch.arriving(now, peer);
+        }
+    }
+
     pub(super) fn output_unavailable(&mut self, peer: NodeId) {
         if let Some(output) = &mut self.output {
             output.fetch.unavailable(&self.disk, peer);
