@@ -21,7 +21,7 @@ Json = dict[str, Any]
 ROOT = Path(__file__).resolve().parents[2]
 RUNS = ROOT / "tools/bench/runs"
 PAGES = {
-    "README.md": ["suite", "aeron-summary"],
+    "README.md": ["suite"],
     "docs/how-to/size-a-cluster.md": ["state"],
     "docs/reference/performance.md": [
         "whole-suite",
@@ -86,7 +86,6 @@ LATENCIES = [
     ("p50 at 10,000 a second, with 1 % loss", "loss", "p50_us_at_10000"),
     ("p99 at 10,000 a second, with 1 % loss", "loss", "p99_us_at_10000"),
 ]
-HEADLINE_LATENCY = ("32 bytes at 10,000 a second with 1 % packet loss, p99", "loss", "p99_us_at_10000")
 STAGES = ["ingress", "appended", "sent", "quorum", "applied", "replied", "returned"]
 OVERLOAD = {
     "calm_p50_ms": "The calm session's p50, ms",
@@ -257,7 +256,6 @@ def tables(programs: Path) -> dict[str, str]:
             ([title, *(rounded(series[key]) for series in overload)] for key, title in OVERLOAD.items()),
         ),
         "state": table(["Entries", *runs["state"]["Accounts"]], ([title, *runs["state"][title]] for title in STATE)),
-        "aeron-summary": comparison(runs, [*HEADLINE_RATES, HEADLINE_LATENCY]),
         "aeron-rates": comparison(runs, HEADLINE_RATES + OTHER_RATES),
         "aeron-latency": comparison(runs, LATENCIES),
         "commands": f"```text\n{commands}```\n",
