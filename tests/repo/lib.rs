@@ -7,6 +7,7 @@
 mod error_texts;
 mod generated;
 mod imports;
+mod large_types;
 mod manual;
 mod names;
 mod purity;
