@@ -87,9 +87,9 @@ events! {
         "this node was removed from the cluster, according to node {peer}";
     priority_changed(peer: u16, priority: u8, before: u8) => PRIORITY_CHANGED
         "the priority of node {peer} changed from {before} to {priority}";
-    catch_up_too_slow(received_bytes_per_second: u64, growth_bytes_per_second: u64) => CATCH_UP_TOO_SLOW
-        "this node cannot catch up: it receives {received_bytes_per_second} bytes a second, and the \
-         log grows by {growth_bytes_per_second}";
+    catch_up_too_slow(received_per_second: u64, growth_per_second: u64) => CATCH_UP_TOO_SLOW
+        "this node cannot catch up: it receives {received_per_second} bytes a second, and the \
+         log grows by {growth_per_second}";
     few_voters(voters: usize, configured: usize) => FEW_VOTERS
         "only {voters} of {configured} voters can vote, so committed entries have fewer copies \
          than intended; run `quorate member promote` for the others. After a site take-over, only \
