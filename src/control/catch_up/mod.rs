@@ -197,6 +197,8 @@ pub struct CatchUpMachine {
     held: VecDeque<Arc<[u8]>>,
     /// The bytes of log and snapshots that all transfers have gained.
     gained_bytes: u64,
+    /// When a part of the log or of a snapshot was last arriving.
+    copied_at: Option<Nanos>,
     outputs: VecDeque<CatchUpOutput>,
 }
 
@@ -374,6 +376,7 @@ impl CatchUpMachine {
             sync_stall_ns: SYNC_TIMEOUTS.stall_ns,
             held: VecDeque::new(),
             gained_bytes: 0,
+            copied_at: None,
             outputs: VecDeque::new(),
         }
     }
@@ -465,6 +468,13 @@ impl CatchUpMachine {
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.behind.is_some()
+    }
+
+    /// Whether the current transfer receives data, even if no piece of it is complete yet.
+    #[must_use]
+    pub fn is_copying(&self, now: Nanos) -> bool {
+        let is_recent = |at| now.since(at) < CATCH_UP_TIMEOUTS.stall_ns;
+        self.pull.is_some() && self.copied_at.is_some_and(is_recent)
     }
 
     pub(crate) const fn gained_bytes(&self) -> u64 {
@@ -766,6 +776,9 @@ impl CatchUpMachine {
             Step::Match(_) => pull.ask_at = silent_at,
             Step::Receiving(receiving) => receiving.lost_at = silent_at,
             Step::Fetching(fetch) => fetch.lost_at = silent_at,
+        }
+        if !matches!(pull.step, Step::Match(_)) {
+            self.copied_at = Some(now);
         }
         pull.moved = now;
         pull.has_broken = false;

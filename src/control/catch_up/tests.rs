@@ -705,6 +705,7 @@ fn piece_that_arrives_slowly_is_not_requested_again() {
     for step in 1..=60 {
         catch_up.handle(Nanos(step * 500 * MS), CatchUpInput::Arriving(from));
         assert_eq!(outputs(&mut catch_up), []);
+        assert!(catch_up.is_copying(Nanos(step * 500 * MS)));
     }
     let emitted = bytes(&mut catch_up, Nanos(30_000 * MS), number, 0, PIECE, 9 * PIECE);
     assert_eq!(given(&emitted), [(0, PIECE)]);
@@ -725,6 +726,7 @@ fn log_is_requested_again_only_if_a_probe_overtakes_it() {
         }
         for piece in 0..answered {
             bytes(&mut catch_up, now, number, piece * PIECE, PIECE, 2 * PIECE);
+            stands(&mut catch_up, now, number, PIECE);
         }
         assert_eq!(asked(&bytes(&mut catch_up, now, number, 2 * PIECE, 0, 2 * PIECE)), repeated);
     }

@@ -5,6 +5,8 @@
 
 use super::{Message, tag};
 
+const EXPIRE_TIME: u32 = 126;
+const EXPIRE_DATE: u32 = 432;
 const QUOTE_STATUS: u32 = 297;
 const QUOTE_CANCEL_TYPE: u32 = 298;
 const LIST_ORDER_STATUS: u32 = 431;
@@ -76,6 +78,8 @@ fn of_report(report: Message<'_>) -> Option<OrderNews> {
     match report.text(tag::ORD_STATUS)? {
         "2" => Some(OrderNews::Filled),
         // Canceled or expired.
+        // Some venues call the order that a replace request has continued canceled.
+        "4" if report.text(tag::EXEC_TYPE) == Some("5") => None,
         "4" | "C" => Some(ended),
         "8" => Some(OrderNews::Gone),
         // Done for the day, or calculated.
@@ -89,6 +93,7 @@ fn ends_with_the_day(report: Message<'_>) -> bool {
     match report.text(tag::TIME_IN_FORCE) {
         // Day, at the opening, immediate or cancel, fill or kill, good till crossing, at the close.
         Some(time) => matches!(time, "0" | "2" | "3" | "4" | "5" | "7"),
+        None if [EXPIRE_TIME, EXPIRE_DATE].iter().any(|tag| report.get(*tag).is_some()) => false,
         None => report.decimal(tag::LEAVES_QTY, 0) == Some(0),
     }
 }

@@ -487,6 +487,8 @@ impl Machine {
             commands: 0,
             is_whole_log: at.is_none(),
         }));
+        // A simulated segment writes its bytes back when it is dropped, which would undo the discard.
+        drop(recovered);
         store.update(NodeState::renounce).map_err(RecoveryError::NodeState)?;
         if abandons {
             store.update(NodeState::abandon).map_err(RecoveryError::NodeState)?;

@@ -47,7 +47,7 @@ pub(crate) enum CatchUpMessage {
 
 impl World {
     /// What `node` writes into its frames, and expects in those that it receives.
-    fn catch_up_nodes(&self, node: usize) -> CatchUpNodes {
+    pub(super) fn catch_up_nodes(&self, node: usize) -> CatchUpNodes {
         let generation = match &self.machines[node].process {
             Some(process) => Generation::from_u64(process.shared.words().generation.load(Acquire)),
             // A start-up repair goes by the node state, if it can read that.

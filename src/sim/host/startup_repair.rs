@@ -201,7 +201,9 @@ impl World {
         let has_the_bytes = |peer: &usize| {
             let disk = &self.machines[*peer].disk;
             let files = LogFiles::new(disk, self.plan.segment_bytes);
+            // A node of another generation refuses the connection.
             !self.machines[*peer].is_down()
+                && self.catch_up_nodes(*peer).generation == self.catch_up_nodes(node).generation
                 && self.faults.corruption.since[*peer].is_none()
                 && first_segment(disk).is_ok_and(|first| first == Some(Position(0)))
                 && files.predecessor_at(GROUP, certain.position).is_ok_and(|at| at == Some(certain))

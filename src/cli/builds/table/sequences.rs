@@ -114,9 +114,12 @@ impl Host {
         }
         let target = self.select(Event::RollBack)?;
         let advised = self.after(Step::RollBack, flaw).after(Step::PutBack, flaw);
-        let stays = advised.files.installed == Some(target)
-            && advised.select(Event::Restart) == Some(target);
-        (!stays).then_some(BAD_BUILD_RETURNS)
+        let next = advised.select(Event::Restart);
+        let has_left =
+            next != Some(target) && [self.files.serving, self.files.installed].contains(&next);
+        let is_installed = advised.files.installed != Some(target)
+            && advised.files.installed == self.files.serving;
+        (has_left || is_installed).then_some(BAD_BUILD_RETURNS)
     }
 }
 

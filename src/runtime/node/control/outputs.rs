@@ -175,6 +175,9 @@ impl ControlThread {
         let is_lacking = machine.is_behind() || self.monitor.view.leader().is_none();
         let copied = machine.progress(now).map_or(0, |it| it.snapshot.map_or(0, |_| it.position.0));
         let reached = self.shared.words().verified.load(Ordering::Relaxed).saturating_add(copied);
+        if machine.is_copying(now) {
+            self.monitor.held.note_progress(now);
+        }
         while let Some(event) = self.monitor.held.due(now, is_lacking.then_some(reached)) {
             self.events.event_with_leader(&event, None);
         }

@@ -50,6 +50,11 @@ impl HeldEvents {
         code == EventCode::DISK_RESUMED && self.stall.take_if(|(_, due)| now < *due).is_some()
     }
 
+    /// Bytes arrive. On a slow link, a piece of them can take longer than a warning is held.
+    pub(crate) const fn note_progress(&mut self, now: Nanos) {
+        self.progress.1 = now;
+    }
+
     /// The next event whose cause has lasted. `catching_up` changes while catch-up makes progress, and is
     /// `None` once this node follows a leader or leads.
     pub(crate) fn due(&mut self, now: Nanos, catching_up: Option<u64>) -> Option<Event> {

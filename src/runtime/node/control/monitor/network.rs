@@ -130,7 +130,7 @@ impl NetworkMonitor {
                 (member.starved_ns, member.starvation_reported) = (0, false);
             } else if answers && histories.apart(now, node).is_none() {
                 member.starved_ns += step_ns;
-                self.report_starvation(&mut member, node, events);
+                self.report_starvation(&mut member, node, receives, events);
             } else {
                 member.starved_ns = 0;
             }
@@ -190,12 +190,20 @@ impl NetworkMonitor {
         }
     }
 
-    fn report_starvation(&self, member: &mut Member, node: NodeId, events: &mut EventSink) {
+    fn report_starvation(
+        &self,
+        member: &mut Member,
+        node: NodeId,
+        receives: bool,
+        events: &mut EventSink,
+    ) {
         let due = member.starved_ns >= PATIENCE_NS.max(self.leader_timeout_ns);
         if !due || core::mem::replace(&mut member.starvation_reported, true) {
             return;
         }
-        let remedy = if self.forced_multicast {
+        let remedy = if receives && !self.forced_multicast {
+            "Heartbeats reach it, so check the bandwidth and the MTU of its link"
+        } else if self.forced_multicast {
             "Check that multicast reaches it, or set transport.kind = \"auto\" on every node"
         } else {
             "Check that the firewalls pass UDP between the data ports"

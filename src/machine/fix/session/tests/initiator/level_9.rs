@@ -186,3 +186,19 @@ fn reset_or_refused_resend_after_a_loss_shows_that_fills_are_missing() {
     line.receive("35=4|34=10|36=11");
     assert!(line.cluster.state().sessions.may_lack_fills(venue()));
 }
+
+#[test]
+fn report_that_leaves_the_order_a_future_ends_no_kill() {
+    for (report, succeeds) in [
+        ("150=3|39=3|151=0", true),
+        ("150=3|39=3|151=0|432=20280101", false),
+        ("150=3|39=3|151=0|59=1", false),
+        ("150=5|39=4|151=0", false),
+    ] {
+        let mut line = line(9, None);
+        line.tell(&Command::CancelWith("35=F|11=kill|41=X".into()));
+        line.operate(Action::Kill);
+        line.receive_next(&format!("35=8|11=X|{report}"));
+        assert_eq!(line.has_succeeded(), succeeds, "{report}");
+    }
+}

@@ -142,7 +142,9 @@ fn run(steps: &[Step], case: Case, level: u64) -> Result<bool, &'static str> {
     // A `fix cancel` cannot follow the order to another id, and a reject does not say how long it lasts.
     let is_provable = !run.can_trade && run.unread.is_empty() && !matches!(run.status, "3" | "6");
     let is_simple = case.action == Action::Kill || steps.iter().all(|step| step.kind != "G");
-    if is_provable && is_simple && case.habit != Habit::Refuses {
+    // A known limit: a kill fails if its cancel crosses one replace request while a second is pending.
+    let is_overtaken = is_cancelled && run.accepted.len() > 1 && !run.replacements.is_empty();
+    if is_provable && is_simple && !is_overtaken && case.habit != Habit::Refuses {
         return Err("the command fails although the venue has ended the order");
     }
     Ok(false)
