@@ -204,6 +204,10 @@ pub enum ControlToCore {
         /// The transfer's number.
         number: u64,
     },
+    /// Retransmissions do not keep up, so leave the leader's stream for a catch-up.
+    LeaveStream,
+    /// No peer could serve that catch-up. Repeat the divergence search with the leader.
+    ReturnToStream,
     /// A question from a node that wants to copy this node's log. Answered by [`TransferNotice::Answers`].
     MatchQuestion {
         /// The node that receives the log.

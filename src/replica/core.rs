@@ -433,7 +433,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::MatchReply { number, reply, end } => {
                 self.on_match_reply(number, reply, end);
             }
-            ControlToCore::Rejoin { number } => self.rejoin(number, now),
+            ControlToCore::Rejoin { number } => self.rejoin(Some(number), now),
+            ControlToCore::ReturnToStream => self.rejoin(None, now),
+            ControlToCore::LeaveStream => {
+                if let Work::Follower(following) = &mut self.work {
+                    following.prefer_catch_up(self.log.tail().position, now.at);
+                }
+            }
             ControlToCore::MatchQuestion { asker, question } => {
                 self.on_match_question(asker, &question);
             }

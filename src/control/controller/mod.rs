@@ -42,6 +42,7 @@ pub use crate::history::next_step::{Advice, Incomplete};
 use self::peers::Addresses;
 use crate::admission::{GroupConstants, PeerValidator};
 use crate::catch_up::rates::{RateWatch, Sample};
+use crate::catch_up::slow_repair::Streaming;
 use crate::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
 use crate::cluster::feature_level::FeatureLevels;
 use crate::cluster::limits::Limits;
@@ -400,9 +401,14 @@ impl Controller {
         self.levels.switch(now, &self.election, self.members.list(), &mut self.outputs);
         self.catch_up.note_presence(now, |node| self.election.is_present(node));
         self.catch_up.handle(now, CatchUpInput::Tick);
+        let leader_commit = position(&self.shared.words().leader_commit);
+        let follows = self.election.hears(now) && !self.election.leads();
+        let naks_sent = self.shared.words().naks_sent.load(Relaxed);
+        let streaming = Streaming { tail: self.tail(), leader_commit, naks_sent };
+        self.catch_up.note_stream(now, follows.then_some(streaming));
         let sample = self.catch_up.is_behind().then(|| Sample {
             at: now,
-            leader_commit: position(&self.shared.words().leader_commit),
+            leader_commit,
             gained_bytes: self.catch_up.gained_bytes(),
         });
         if let Some(rates) = self.catch_up_rates.look(sample) {

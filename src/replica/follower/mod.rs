@@ -201,6 +201,13 @@ impl Following {
         self.behind = Some(Behind { lowest, report_at: now, taking: None });
     }
 
+    /// The leader still has the log after `tail`, so any progress of the catch-up is enough.
+    pub(super) fn prefer_catch_up(&mut self, tail: Position, now: Nanos) {
+        if matches!(self.entering, Entering::Streaming) {
+            self.leave_stream(tail, now);
+        }
+    }
+
     /// Whether the follower needs a catch-up.
     fn is_behind(&self) -> bool {
         self.behind.is_some()

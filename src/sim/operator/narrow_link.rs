@@ -52,9 +52,11 @@ impl World {
         let Some((goal, since)) = round else {
             // Beyond two windows the log is no longer in memory, and beyond twice the retention it is gone.
             let enough = (4 * self.plan.window_bytes).max(5 * self.plan.retention_bytes);
+            let is_brief = self.plan.chance("brief-absence", 40);
+            let enough = if is_brief { self.plan.window_bytes } else { enough };
             if grown > enough || waited_ns > AWAY_NS_MAX {
                 self.paths.heal();
-                if self.plan.chance("slow-link", 25) {
+                if self.plan.chance("slow-link", 35) {
                     self.paths.narrow.slow_down();
                     self.plan.command_bytes_max = SLOW_COMMAND_BYTES;
                     self.operator.link.as_mut().expect("the trial has begun").backlog = Some(grown);
