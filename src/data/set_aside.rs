@@ -17,6 +17,7 @@ use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::{Successor, next_folder, set_aside};
 use quorate_journal::Disk;
 use quorate_journal::backup::{RESTORE_MARK, SET_ASIDE_MARK};
+use quorate_journal::recovery::RecoveryError;
 use quorate_journal::state::node_state::{NODE_STATE_NAME, NodeState};
 use quorate_journal::state::recorded_end::newest_state;
 use quorate_journal::state::start_notes::request_snapshot;
@@ -165,6 +166,9 @@ impl OldData {
                 let why =
                     "a newer release has written this data; run the command with that release";
                 return Err(Failure::usage(why).at(&directory.join(name)));
+            }
+            if let Some(error) = RecoveryError::of_folder(name, &is_own) {
+                return Err(Failure::usage(error).at(directory));
             }
             return Err(Failure::usage(format_args!(
                 "the data directory contains {}, which is not a file of a node; check \

@@ -120,7 +120,7 @@ catalogue! {
         "",
     1008 PEER_REJECTED Warning
         "A peer is not a member at its address, is in another generation, lacks the feature level in use, or has a different `[group]` or `[[members]]` setting. Its messages are ignored."
-        "Compare the named key on both nodes, upgrade the peer, or stop the unknown node.",
+        "Compare the named key on both nodes, correct the peer's `node.bind`, upgrade the peer, or stop the unknown node.",
     1009 QUORUM_LOST Error
         "The leader lost its quorum and stepped down."
         "Bring the missing voters back. No committed entry was lost.",

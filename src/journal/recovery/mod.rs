@@ -200,6 +200,17 @@ pub enum RecoveryError {
         /// The file name.
         name: String,
     },
+    /// A symbolic link or a file has the name of one of the node's folders.
+    #[error(
+        "{name}: this must be a folder, but it is a symbolic link or a file. Put the folder itself \
+         back in its place, with all its files. To use another volume, move the whole data \
+         directory there, and set node.data_dir"
+    )]
+    #[non_exhaustive]
+    NotAFolder {
+        /// The folder's name.
+        name: String,
+    },
     /// A segment file does not belong to this log.
     #[error("{name}: {error}")]
     Header {
@@ -274,6 +285,15 @@ pub enum RecoveryError {
         #[source]
         error: io::Error,
     },
+}
+
+impl RecoveryError {
+    /// The error for an unknown name in a listing, if the node has a folder of that name. A listing
+    /// has only the files of a real folder, and never its bare name.
+    #[doc(hidden)]
+    pub fn of_folder(name: &str, is_node_file: impl Fn(&str) -> bool) -> Option<Self> {
+        is_node_file(&format!("{name}/")).then(|| Self::NotAFolder { name: name.to_owned() })
+    }
 }
 
 fn foreign_file_advice(name: &str) -> &'static str {

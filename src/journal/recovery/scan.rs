@@ -283,7 +283,8 @@ pub(super) fn find_files<D: Disk>(
         } else if is_leftover(&name) {
             leftovers.push(name);
         } else if !is_known(&name, settings) {
-            return Err(RecoveryError::ForeignFile { name });
+            let misplaced = RecoveryError::of_folder(&name, |name| is_known(name, settings));
+            return Err(misplaced.unwrap_or(RecoveryError::ForeignFile { name }));
         }
     }
     Ok((files, leftovers))

@@ -31,6 +31,8 @@ use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
 const RESEND: Duration = Duration::from_millis(200);
 /// A size counts as too large once this many datagrams of it are lost while small ones arrive.
 const SIZE_TRIES: usize = 5;
+/// The same for the configured size. It alone decides the verdict, so random loss must not reach this.
+const VERDICT_TRIES: usize = 20;
 /// How much later a large probe may arrive than the small one that was sent after it.
 const REORDER: Duration = Duration::from_millis(5);
 /// Round trips from which the clock offset is estimated.
@@ -191,7 +193,8 @@ impl Prober {
     ) -> Result<usize, Failure> {
         let (mut fits, mut too_large, mut size) = (DATAGRAM_BYTES_MIN, wanted + 1, wanted);
         while fits + 1 < too_large {
-            match self.arrives(&probe_socket::connected(from, to)?, size) {
+            let tries = if size == wanted { VERDICT_TRIES } else { SIZE_TRIES };
+            match self.arrives(&probe_socket::connected(from, to)?, size, tries) {
                 Ok(true) => fits = size,
                 Err(error) if !probe_socket::is_too_large(&error) => return Err(error.into()),
                 _ => too_large = size,
@@ -203,10 +206,10 @@ impl Prober {
 
     /// Sends a small probe after each large one. If only the small one is answered, the large one
     /// was lost and the peer is still up. No timeout is needed.
-    fn arrives(&self, socket: &UdpSocket, size: usize) -> io::Result<bool> {
+    fn arrives(&self, socket: &UdpSocket, size: usize, tries: usize) -> io::Result<bool> {
         let large = self.nonce();
         let echo = |bytes: &[u8]| self.data_reply(bytes).map(|(nonce, _)| nonce);
-        for _ in 0..SIZE_TRIES {
+        for _ in 0..tries {
             let small = self.nonce();
             socket.send(&self.query(large, size))?;
             let send = || socket.send(&self.query(small, DATAGRAM_BYTES_MIN));
@@ -262,6 +265,45 @@ impl Prober {
             let local_time_ns = wall_ns + round_trip.as_nanos() as u64 / 2;
             Some(ControlReply { reply, round_trip, local_time_ns })
         })
+    }
+
+    /// The IP address from which a data port answers, if it is not that of `to`.
+    pub(super) fn other_data_source(&self, from: IpAddr, to: SocketAddr) -> Option<IpAddr> {
+        let nonce = self.nonce();
+        let echo = |bytes: &[u8]| Some(self.data_reply(bytes)?.0);
+        let query = || self.query(nonce, DATAGRAM_BYTES_MIN);
+        self.other_source(from, to, query, |bytes| echo(bytes) == Some(nonce))
+    }
+
+    /// The IP address from which a control port answers, if it is not that of `to`.
+    pub(super) fn other_control_source(&self, from: IpAddr, to: SocketAddr) -> Option<IpAddr> {
+        let nonce = self.nonce();
+        let echo = |bytes: &[u8]| Some(Answer::decode(bytes, self.keys.as_ref())?.0);
+        let request = || Request::new(self.group, self.keys.as_ref(), nonce).as_bytes().to_vec();
+        self.other_source(from, to, request, |bytes| echo(bytes) == Some(nonce))
+    }
+
+    /// The other probes use connected sockets, which drop an answer from any other address.
+    fn other_source(
+        &self,
+        from: IpAddr,
+        to: SocketAddr,
+        request: impl Fn() -> Vec<u8>,
+        is_answer: impl Fn(&[u8]) -> bool,
+    ) -> Option<IpAddr> {
+        let socket = UdpSocket::bind((from, 0)).ok()?;
+        socket.set_read_timeout(Some(RESEND)).ok()?;
+        let deadline = Instant::now() + self.timeout;
+        let mut buffer = [0; REPLY_BYTES_MAX];
+        while Instant::now() < deadline {
+            socket.send_to(&request(), to).ok()?;
+            if let Ok((length, source)) = socket.recv_from(&mut buffer)
+                && is_answer(&buffer[..length])
+            {
+                return Some(source.ip()).filter(|source| *source != to.ip());
+            }
+        }
+        None
     }
 
     /// The nodes that answer a query sent to the multicast group. Stops once all of `expected` have.
@@ -332,5 +374,50 @@ fn receive<T>(
         if taken.is_some() || left.is_zero() {
             return Ok(taken);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::net::Ipv4Addr;
+
+    use zerocopy::FromZeros;
+
+    use super::*;
+
+    const GROUP: GroupId = GroupId(7);
+    const FULL_BYTES: usize = 1408;
+
+    /// Answers queries until it gets another datagram. The first `losses` of full size get no answer.
+    fn serve(socket: &UdpSocket, mut losses: usize) -> Option<()> {
+        let mut buffer = [0; FULL_BYTES];
+        loop {
+            let (length, from) = socket.recv_from(&mut buffer).ok()?;
+            let (_, _, body) = parse(&buffer[..length], GROUP).ok()?;
+            let (query, _) = LocalQueryBody::ref_from_prefix(body).ok()?;
+            if length == FULL_BYTES && losses > 0 {
+                losses -= 1;
+                continue;
+            }
+            let kind = DatagramKind::LocalAnswer;
+            let header = DatagramHeader::new(kind, GROUP, Some(NodeId(1)), Leadership::default());
+            let answer = LocalAnswerBody { nonce: query.nonce, ..LocalAnswerBody::new_zeroed() };
+            socket.send_to(&[header.as_bytes(), answer.as_bytes()].concat(), from).ok()?;
+        }
+    }
+
+    #[test]
+    fn run_of_lost_probes_is_not_taken_for_a_small_mtu() {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let address = socket.local_addr().unwrap();
+        let timeout = Duration::from_secs(60);
+        let prober = Prober { group: GROUP, keys: None, timeout, nonces: AtomicU64::new(1) };
+        let largest = thread::scope(|scope| {
+            scope.spawn(|| serve(&socket, 2 * SIZE_TRIES));
+            let largest = prober.largest_datagram(address.ip(), address, FULL_BYTES);
+            socket.send_to(&[0], address).unwrap();
+            largest
+        });
+        assert_eq!(largest, Ok(FULL_BYTES));
     }
 }

@@ -4,7 +4,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::io;
 use std::thread;
 
-use super::diagnose::{Local, Observed, diagnose};
+use super::diagnose::{Local, Observed, WrongSource, diagnose};
 use super::probe::{ControlReply, Failure, Prober};
 use super::report::Check;
 use super::wire::Reply;
@@ -18,6 +18,8 @@ use quorate_host::config::{Settings, TransportKind};
 use quorate_host::environment::udp::udp_settings;
 use quorate_host::security::certificates::Credentials;
 use quorate_io::disk::custom_transport;
+use quorate_io::net::interface::interfaces;
+use quorate_io::net::probe_socket;
 use quorate_io::net::udp::Transport;
 
 /// One run of the network checks.
@@ -104,6 +106,16 @@ impl Survey<'_> {
         self.settings.bound(advertised).ip()
     }
 
+    /// The source of what the node sends to `to`, if this host has the advertised address and does
+    /// not use it. Behind NAT, it is not known what the source becomes.
+    fn wrong_source(&self, advertised: SocketAddr, to: SocketAddr) -> Option<WrongSource> {
+        let listed = advertised.ip();
+        let socket = probe_socket::connected(self.source(advertised), to).ok()?;
+        let seen = socket.local_addr().ok()?.ip();
+        let is_here = interfaces().ok()?.iter().any(|it| it.addresses.contains(&listed));
+        (is_here && seen != listed).then_some(WrongSource { seen, listed })
+    }
+
     /// Where this host reaches the node's own socket with this advertised address.
     fn here(&self, advertised: SocketAddr) -> SocketAddr {
         let mut bound = self.settings.bound(advertised);
@@ -133,7 +145,24 @@ impl Survey<'_> {
         let largest_datagram = data.is_ok().then(measure);
         let (multicast_out, multicast_in) = (None, None);
         let is_in_other_site = peer.site != own.site;
+        // TCP always answers from the address that was called, so it shows that the peer is up.
+        let peer_source = if catch_up.is_err() {
+            None
+        } else if control == Some(Err(Failure::Silent)) {
+            let seen = prober.other_control_source(self.source(own.control), peer.control);
+            seen.map(|seen| WrongSource { seen, listed: peer.control.ip() })
+        } else if data == Err(Failure::Silent) && info.is_some() {
+            let seen = prober.other_data_source(self.source(own.data), peer.data);
+            seen.map(|seen| WrongSource { seen, listed: peer.data.ip() })
+        } else {
+            None
+        };
+        let own_source = self
+            .wrong_source(own.control, peer.control)
+            .or_else(|| self.wrong_source(own.data, peer.data));
         Observed {
+            own_source,
+            peer_source,
             data,
             control,
             catch_up,

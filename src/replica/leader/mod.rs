@@ -559,8 +559,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn on_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
         if let Work::Leader(_) = self.work {
             self.counters.naks_received += 1;
-            self.on_path_nak(now, peer, ranges);
             let other = self.settings.other_index(peer);
+            if !self.as_leader.sender.suppresses_first(now.at, other, ranges) {
+                self.on_path_nak(now, peer, ranges);
+            }
             let outcome = self.as_leader.sender.on_nak(now.at, other, ranges);
             if outcome.gone {
                 let mut header = self.header(DatagramKind::Gone, now);

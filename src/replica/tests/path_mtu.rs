@@ -62,3 +62,25 @@ fn requests_for_bytes_that_have_left_memory_do_not_lower_the_datagram_size() {
     assert!(world.nodes[0].core.counters.naks_received > 6);
     assert_eq!(size_for_node_2(&world), LOOPBACK_BYTES);
 }
+
+#[test]
+fn random_loss_does_not_lower_the_datagram_size() {
+    const DATAGRAM_BYTES: usize = 1408;
+    for seed in 0..4 {
+        let mut world = World::new(3, Faults { loss: 10, ..Faults::default() }, seed);
+        let leader = &mut world.nodes[0].core;
+        leader.as_leader.paths =
+            Paths::new(&leader.settings, Some(PathOptions::new(DATAGRAM_BYTES, false)));
+        world.lead(1);
+        world.run(100, |_| false);
+        // The follower's estimate of the round trip is now too short, so it repeats its requests
+        // before a repair can arrive.
+        world.wire.borrow_mut().distant.push(([address(0), address(2)], 15_000_000));
+        for _ in 0..10 {
+            world.append(4, 7000);
+            let has_shrunk = |world: &World| size_for_node_2(world) < DATAGRAM_BYTES;
+            assert!(world.run(200_000, |world| has_shrunk(world) || world.all_applied()));
+            assert!(!has_shrunk(&world), "seed {seed}");
+        }
+    }
+}

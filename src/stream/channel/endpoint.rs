@@ -570,7 +570,9 @@ impl ChannelEnd {
 
     fn on_nak(&mut self, now: Nanos, received: Position, body: &[u8]) -> Result<(), ChannelError> {
         let ranges = <[NakRange]>::ref_from_bytes(body).map_err(|_| ChannelError::Body)?;
-        self.path.on_nak(now, received, ranges);
+        if !self.sender.suppresses_first(now, 0, ranges) {
+            self.path.on_nak(now, received, ranges);
+        }
         self.sender.on_nak(now, 0, ranges);
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Detects a path that silently drops large datagrams (an MTU black hole), and picks a smaller
 //! size for it. A probe finds out when a larger size works.
 //!
-//! The evidence is a receiver that keeps asking for the same bytes, although small datagrams sent
-//! after the first repair reach it. A dead or cut-off receiver gives no such evidence.
+//! The evidence is a run of repairs of the same bytes that do not arrive, although a small datagram
+//! sent after them does. A dead or cut-off receiver gives no such evidence.
 
 use super::datagram::NakRange;
 use super::network::PathOptions;
@@ -25,8 +25,9 @@ const OVERHEAD_BYTES: usize = 148;
 /// The most ranges in a NAK datagram. A receiver does not learn the size of its path, so they fit the smallest.
 pub const NAK_DATAGRAM_RANGES: usize = (STEPS[2] - OVERHEAD_BYTES) / size_of::<NakRange>();
 const _: () = assert!(LANE_GAPS_MAX <= NAK_DATAGRAM_RANGES);
-/// Requests for one position that rule out random loss.
-const NAKS_MIN: u32 = 6;
+/// Lost repairs of one position that rule out random loss. A loss of 10 % takes this many for one
+/// gap in ten billion.
+const NAKS_MIN: u32 = 10;
 /// How long the position must have been stuck, in nanoseconds.
 const STUCK_NS: u64 = 20 * Nanos::MILLISECOND;
 
@@ -42,7 +43,8 @@ pub const fn setting_for(bytes: usize) -> usize {
 struct Gap {
     from: Position,
     bytes: usize,
-    since: Nanos,
+    /// If a datagram of this send time arrives and the gap remains, the repairs were lost.
+    judged_from: Nanos,
     naks: u32,
 }
 
@@ -107,15 +109,22 @@ impl PathMtu {
         self.gap = None;
     }
 
-    /// The receiver, which has everything below `received`, asks for `ranges`.
+    /// The receiver, which has everything below `received`, asks for `ranges`. Each call counts as
+    /// one repair, so leave out a request that the sender suppresses.
     pub fn on_nak(&mut self, now: Nanos, received: Position, ranges: &[NakRange]) {
         let Some(first) = ranges.iter().find(|range| range.from.get() == received.0) else {
             return;
         };
         let bytes = first.to.get().saturating_sub(received.0) as usize;
         let known = self.gap.filter(|gap| gap.from == received);
-        let (since, naks) = known.map_or((now, 0), |gap| (gap.since, gap.naks));
-        self.gap = Some(Gap { from: received, bytes, since, naks: naks.saturating_add(1) });
+        let naks = known.map_or(1, |gap| gap.naks.saturating_add(1));
+        let judged_from = match known {
+            None => now.plus(STUCK_NS),
+            // On a long path, all of these repairs may be in flight at once.
+            Some(gap) if naks <= NAKS_MIN => gap.judged_from.max(now.plus(1)),
+            Some(gap) => gap.judged_from,
+        };
+        self.gap = Some(Gap { from: received, bytes, judged_from, naks });
     }
 
     /// The receiver reports its position and echoes a send time. Returns whether the size shrank.
@@ -125,7 +134,7 @@ impl PathMtu {
         if received > gap.from {
             self.gap = None;
         }
-        if received != gap.from || gap.naks < NAKS_MIN || echo < gap.since.plus(STUCK_NS) {
+        if received != gap.from || gap.naks < NAKS_MIN || echo < gap.judged_from {
             return false;
         }
         let lost_bytes = self.datagram_bytes.min(gap.bytes.saturating_add(OVERHEAD_BYTES));
@@ -182,6 +191,17 @@ mod tests {
         assert!(path.on_status(AT, Nanos(STUCK_NS)));
         path.on_probed();
         assert_eq!((path.datagram_bytes(), sizes(path, jumbo)), (8448, [None; 3]));
+    }
+
+    #[test]
+    fn repairs_that_may_be_in_flight_do_not_count_as_lost() {
+        let mut path = asked(1408, 1336, NAKS_MIN - 1);
+        let last = Nanos(5 * STUCK_NS);
+        let gap = NakRange { from: AT.0.into(), to: (AT.0 + 1336).into() };
+        path.on_nak(last, AT, &[gap]);
+        assert!(!path.on_status(AT, last));
+        path.on_nak(last.plus(STUCK_NS), AT, &[gap]);
+        assert!(path.on_status(AT, last.plus(1)), "later requests do not put the decision off");
     }
 
     #[test]

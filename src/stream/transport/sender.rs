@@ -277,12 +277,7 @@ impl Sender {
     /// Queues retransmissions for a NAK. Ranges are clipped to the bytes that were sent and are retained.
     pub fn on_nak(&mut self, now: Nanos, receiver: usize, ranges: &[NakRange]) -> NakOutcome {
         let mut outcome = NakOutcome::default();
-        let Some(peer) = self.peers.get(receiver) else { return outcome };
-        let round_trip_ns = peer.round_trip.smoothed_ns();
-        // Suppress a NAK that crossed its retransmission in flight. On multicast, other receivers
-        // send theirs within a round trip of the first, and the first retries only after that.
-        let answered_ns =
-            if self.settings.multicast { round_trip_ns / 8 * 7 } else { round_trip_ns / 2 };
+        let Some(answered_ns) = self.answered_ns(receiver) else { return outcome };
         let to_receiver = (!self.settings.multicast).then_some(receiver);
         for range in ranges {
             let (from, to) = (Position(range.from.get()), Position(range.to.get()));
@@ -303,6 +298,27 @@ impl Sender {
         self.counters.suppressed += u64::from(outcome.suppressed);
         self.counters.dropped += u64::from(outcome.dropped);
         outcome
+    }
+
+    /// Whether [`Sender::on_nak`] would ignore the first of `ranges`, because its retransmission is
+    /// queued or in flight.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn suppresses_first(&self, now: Nanos, receiver: usize, ranges: &[NakRange]) -> bool {
+        ranges.first().zip(self.answered_ns(receiver)).is_some_and(|(range, answered_ns)| {
+            let to_receiver = (!self.settings.multicast).then_some(receiver);
+            let from = Position(range.from.get()).max(self.lowest);
+            let to = Position(range.to.get()).min(self.next);
+            self.is_in_flight(now, answered_ns, to_receiver, from, to)
+        })
+    }
+
+    /// For this long after a retransmission, a NAK of the receiver has crossed it in flight.
+    fn answered_ns(&self, receiver: usize) -> Option<u64> {
+        let round_trip_ns = self.peers.get(receiver)?.round_trip.smoothed_ns();
+        // On multicast, other receivers send theirs within a round trip of the first, and the first
+        // retries only after that.
+        Some(if self.settings.multicast { round_trip_ns / 8 * 7 } else { round_trip_ns / 2 })
     }
 
     /// What to send now; call until `None`.

@@ -99,6 +99,31 @@ fn each_blocked_port_is_named() {
 }
 
 #[test]
+fn wildcard_bind_on_a_host_with_two_addresses_is_not_blamed_on_the_firewall() {
+    in_lab(|lab| {
+        // The kernel sends from the first address of a subnet.
+        let first = address(1);
+        let second = format!("{}.99", first.rsplit_once('.').unwrap().0);
+        succeed(&mut lab.on(1, &format!("ip address add {second}/24 dev eth0")));
+        lab.init(|node| if node == 1 { second.clone() } else { address(node) });
+        let file = lab.path("g/node-1.toml");
+        let text = fs::read_to_string(&file).unwrap();
+        fs::write(file, text.replace("\n[node]\n", "\n[node]\nbind = \"0.0.0.0\"\n")).unwrap();
+        (0..2).for_each(|node| lab.start(node));
+        until("node 0 refuses node 1", || lab.events(0).contains("Q-1008"));
+        let fix = format!("set node.bind = \"{second}\"");
+        for (node, label) in [(0, "1 source address"), (1, "0 source address")] {
+            let diagnosis = lab.doctor(node);
+            diagnosis.finds(&[label, "2 peer"]).says(label, &format!("from {first},"));
+            diagnosis.says(label, &fix);
+        }
+        let events = lab.events(0);
+        assert_eq!(events.matches(&format!("node 1 sends from {first}:")).count(), 1, "{events}");
+        assert!(events.contains(&fix), "{events}");
+    });
+}
+
+#[test]
 fn missing_multicast_is_found_from_both_ends() {
     with_group(|lab| {
         lab.drop_incoming(2, "ip daddr 224.0.0.0/4");

@@ -99,6 +99,23 @@ fn a_data_folder_that_cannot_be_made_is_named() {
 }
 
 #[test]
+fn link_in_place_of_a_folder_is_named_and_not_called_foreign() {
+    let mut group = Group::start(1, "echo", SMALL);
+    group.stop(0);
+    let file = &group.nodes[0].file;
+    let volume = group.data(0).with_file_name("volume");
+    fs::create_dir(&volume).unwrap();
+    for (name, target) in [("output", volume.clone()), ("quarantine", volume.join("unmounted"))] {
+        let link = group.data(0).join(name);
+        std::os::unix::fs::symlink(target, &link).unwrap();
+        let words = [name, "symbolic link", "node.data_dir"];
+        assert_said(&refused(file, &[]), 3, &words);
+        assert_said(&quorate().args(["rejoin", "--config"]).arg(file).output().unwrap(), 2, &words);
+        fs::remove_file(link).unwrap();
+    }
+}
+
+#[test]
 fn a_foreign_file_in_the_data_folder_is_named_and_left_alone() {
     let mut group = Group::start(1, "echo", SMALL);
     let mut caller = group.client("before");

@@ -1,6 +1,6 @@
 //! Turns what the probes of one peer observed into checks with fixes. No I/O.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use core::time::Duration;
 
 use super::catch_up::Connected;
@@ -34,6 +34,13 @@ pub(super) struct Local {
     pub(super) custom: Option<CustomTransport>,
 }
 
+/// A node sends from another IP address than the member list has for it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WrongSource {
+    pub(super) seen: IpAddr,
+    pub(super) listed: IpAddr,
+}
+
 /// What the probes of one peer observed. `None`: not tried.
 #[derive(Clone, Debug)]
 pub(super) struct Observed {
@@ -47,6 +54,10 @@ pub(super) struct Observed {
     /// Whether multicast from the peer reaches this host. Tried for the leader only.
     pub(super) multicast_in: Option<Result<bool, String>>,
     pub(super) is_in_other_site: bool,
+    /// The source that this host's routes choose for the peer.
+    pub(super) own_source: Option<WrongSource>,
+    /// The source of the peer's answer.
+    pub(super) peer_source: Option<WrongSource>,
 }
 
 impl Observed {
@@ -87,6 +98,11 @@ pub(super) fn diagnose(local: &Local, peer: &Peer, seen: &Observed) -> Vec<Check
     if let Some(check) = down(peer, seen).or_else(|| wrong_node(peer, seen)) {
         return vec![check];
     }
+    let sources = sources(local, peer, seen);
+    if sources.iter().any(|check| check.verdict == Verdict::Finding) {
+        // The checks of the ports would blame the firewall.
+        return sources;
+    }
     let checks = [
         Some(data_port(peer, seen)),
         Some(control_port(local, peer, seen)),
@@ -97,7 +113,29 @@ pub(super) fn diagnose(local: &Local, peer: &Peer, seen: &Observed) -> Vec<Check
         keys(local, seen),
         certificate(local, seen),
     ];
-    checks.into_iter().flatten().collect()
+    checks.into_iter().flatten().chain(sources).collect()
+}
+
+fn sources(local: &Local, peer: &Peer, seen: &Observed) -> Vec<Check> {
+    const NAME: &str = "source address";
+    let finding = |node: NodeId, to: NodeId, WrongSource { seen, listed }| {
+        let detail =
+            format!("node {node} sends to node {to} from {seen}, but the member list has {listed}");
+        let fix = format!(
+            "set node.bind = \"{listed}\" on node {node}, or remove that setting, and restart the node; behind NAT, translate the source to {listed}"
+        );
+        Check::finding(NAME, detail, fix)
+    };
+    let is_unheard = |info: &NodeInfo| {
+        local.running && !info.hears.contains(&local.node) && !info.apart.contains(&local.node)
+    };
+    let is_refused =
+        matches!(seen.catch_up, Ok(Connected::HungUp)) || seen.info().is_some_and(is_unheard);
+    // A NAT rule may correct this host's source, so it is a finding only if the peer refuses it.
+    let verdict = if is_refused { Verdict::Finding } else { Verdict::Note };
+    let own = seen.own_source.map(|it| Check { verdict, ..finding(local.node, peer.node, it) });
+    let theirs = seen.peer_source.map(|it| finding(peer.node, local.node, it));
+    own.into_iter().chain(theirs).collect()
 }
 
 /// A transport may wrap its datagrams or use no UDP, so an unanswered probe shows nothing.

@@ -28,6 +28,8 @@ fn with_info(info: NodeInfo) -> Observed {
         multicast_out: Some(Ok(true)),
         multicast_in: None,
         is_in_other_site: false,
+        own_source: None,
+        peer_source: None,
     }
 }
 
@@ -100,6 +102,14 @@ fn one_way_control_traffic_names_the_direction() {
     expect(&Local { running: false, hears: None, ..local() }, &unheard, &[]);
     let deaf = Local { hears: Some(vec![NodeId(0)]), ..local() };
     expect(&deaf, &healthy(), &["finding control port: node 0 gets no"]);
+}
+
+#[test]
+fn own_source_address_is_a_finding_only_if_the_peer_refuses_it() {
+    let own_source = Some(WrongSource { seen: [10, 0, 0, 9].into(), listed: [10, 0, 0, 1].into() });
+    expect(&local(), &Observed { own_source, ..healthy() }, &["note source address"]);
+    let refused = Observed { own_source, catch_up: Ok(Connected::HungUp), ..healthy() };
+    expect(&local(), &refused, &["finding source address: node 0 sends to node 2 from 10.0.0.9"]);
 }
 
 #[test]

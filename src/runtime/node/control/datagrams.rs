@@ -98,7 +98,10 @@ impl ControlThread {
         };
         match (admission, &datagram) {
             (Admission::Rejected, _) if addresses.awaits_name(now, datagram.sender(), from) => {}
-            (Admission::Rejected, _) => self.monitor.dropped.count_stranger(),
+            (Admission::Rejected, _) => {
+                self.monitor.dropped.count_stranger();
+                addresses.report_source(now, datagram.sender(), from, &mut self.events);
+            }
             (Admission::Admitted, Datagram::Election(envelope, _)) => {
                 if let Some(wall) = ControlDatagram::clock(bytes) {
                     self.monitor.clock.hear(envelope.from, wall);

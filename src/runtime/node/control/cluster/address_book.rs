@@ -77,6 +77,8 @@ struct Contact {
     heard: Option<Nanos>,
     /// Since when it sends from an address that its name does not resolve to.
     misplaced: Option<Nanos>,
+    /// Its sending from another IP address than the listed one has been reported.
+    is_source_reported: bool,
     /// The override that the core has.
     core_address: Option<SocketAddr>,
 }
@@ -259,6 +261,7 @@ impl AddressBook {
         self.names.heard(now, node, from.ip());
         if expected == Some(from) {
             (contact.heard, contact.misplaced) = (Some(now), None);
+            contact.is_source_reported = false;
             return true;
         }
         let Some(expected) = expected.filter(|_| self.names.is_named(node)) else { return true };
@@ -267,6 +270,24 @@ impl AddressBook {
             events.member_misplaced(node, from, expected);
         }
         false
+    }
+
+    /// Names both addresses, once, if a rejected message of a member came from another IP address
+    /// than the listed one. Beside a member that is heard at its address, the sender is another process.
+    pub(crate) fn report_source(
+        &mut self,
+        now: Nanos,
+        node: NodeId,
+        from: SocketAddr,
+        events: &mut EventSink,
+    ) {
+        if let Some(listed) = self.control_address(node).filter(|at| at.ip() != from.ip())
+            && let Some(contact) = self.contacts.get_mut(usize::from(node.0))
+            && contact.heard.is_none_or(|heard| now.since(heard) >= SILENT_NS)
+            && !core::mem::replace(&mut contact.is_source_reported, true)
+        {
+            events.member_sends_from_elsewhere(node, from, listed);
+        }
     }
 
     /// Whether `from` may be the address of a named member that DNS has yet to supply. If DNS does
