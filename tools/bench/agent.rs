@@ -1,6 +1,7 @@
 //! The agent does everything that a run needs on a node's host. It runs inside this process for nodes on loopback,
 //! and otherwise as a process of its own. It changes no setting of the host.
 
+mod echo;
 pub(crate) mod link;
 mod process;
 pub(crate) mod protocol;
@@ -8,7 +9,7 @@ pub(crate) mod remote;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Component, Path};
 use std::sync::Arc;
@@ -20,9 +21,11 @@ use quorate::cli::failure::Failure;
 use quorate::frame::crc::crc32c;
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::ask_value;
+use ratatui::crossterm::terminal::{disable_raw_mode, enable_raw_mode};
 use serde_json::{Value, json};
 use signal_hook::consts::{SIGHUP, SIGTERM};
 
+use self::echo::Echo;
 use self::process::Process;
 use crate::costs::Spent;
 use crate::environment::Environment;
@@ -32,7 +35,7 @@ use crate::scratch::Scratch;
 use crate::stages::Sample;
 use crate::uses::Uses;
 pub(crate) use process::{BECOME, BecomeArgs, bound_to_this_thread, run_become};
-use protocol::{Reply, Request, receive_lines, send_lines};
+use protocol::{END, Reply, Request, receive_lines, send_lines};
 
 /// How often an idle agent checks for a signal.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -41,6 +44,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 pub(crate) struct Agent {
     processes: BTreeMap<u32, Process>,
     directories: Vec<Scratch>,
+    echoes: Vec<Echo>,
     environment: Environment,
 }
 
@@ -51,11 +55,16 @@ pub(crate) fn serve(timeout_s: u64) -> Result<bool, Failure> {
         signal_hook::flag::register(signal, Arc::clone(&stop))
             .map_err(Failure::host("installing signal handlers"))?;
     }
+    // A launcher may force a terminal, which would echo the requests and cut off the long ones.
+    if io::stdin().is_terminal() {
+        enable_raw_mode().map_err(Failure::host("putting the terminal into raw mode"))?;
+    }
     let replies = send_lines(io::stdout());
     let requests = receive_lines(io::stdin(), Duration::from_secs(timeout_s), drop);
     let mut agent = Agent::new();
     while !stop.load(Ordering::Relaxed) {
         let line = match requests.recv_timeout(LOOK_EVERY) {
+            Ok(line) if line == END.as_bytes() => break,
             Ok(line) => line,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => break,
@@ -67,6 +76,7 @@ pub(crate) fn serve(timeout_s: u64) -> Result<bool, Failure> {
             break;
         }
     }
+    let _ = disable_raw_mode(); // the terminal may have hung up
     Ok(true)
 }
 
@@ -75,6 +85,7 @@ impl Agent {
         Self {
             processes: BTreeMap::new(),
             directories: Vec::new(),
+            echoes: Vec::new(),
             environment: Environment::read(),
         }
     }
@@ -122,6 +133,20 @@ impl Agent {
             Request::Uses(id, data_dir) => json!(Uses::read(*id, data_dir)),
             Request::Stages(data_dir) => json!(Sample::read(data_dir).unwrap_or_default()),
             Request::TimeSyncs(dir) => json!(time_syncs(dir)?),
+            Request::Listen(protocol, address) => {
+                let echo = Echo::start(*protocol, *address)?;
+                let bound = json!(echo.address);
+                self.echoes.push(echo);
+                bound
+            }
+            Request::StopListening => {
+                self.echoes.clear();
+                Value::Null
+            }
+            Request::Reach(protocol, from, to) => {
+                json!(echo::reach(*protocol, *from, *to).err().map(|error| error.to_string()))
+            }
+            Request::RoundTrip(from, to) => json!(echo::round_trip_us(*from, *to)?),
             Request::Describe => {
                 json!([self.environment.to_json(), Validity::of_cpus(&self.environment).0])
             }

@@ -134,7 +134,8 @@ struct Case {
 
 /// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &CapacityArgs) -> Result<bool, Failure> {
-    args.fleet.run(args.turns.nodes, |fleet, stop| run_on(args, fleet, stop))
+    args.fleet
+        .run(args.turns.nodes, args.turns.output.dir(), |fleet, stop| run_on(args, fleet, stop))
 }
 
 fn run_on(args: &CapacityArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool, Failure> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::pin_thread;
-use quorate::io::process::die_with_parent;
+use quorate::io::process::{die_with_parent, signal_child};
 
 use crate::waiting::Waiting;
 
@@ -151,9 +151,7 @@ pub(crate) fn wait_for_run(mut child: Child, stop: &AtomicBool) -> Result<bool, 
             };
         }
         if stop.load(Ordering::Relaxed) && !std::mem::replace(&mut signalled, true) {
-            let id = child.id().to_string();
-            let kill = Command::new("kill").args(["-TERM", &id]).status();
-            kill.map_err(Failure::host("starting kill"))?;
+            signal_child(&mut child, libc::SIGTERM).map_err(Failure::host("stopping a child"))?;
         }
         std::thread::sleep(LOOK_EVERY);
     }

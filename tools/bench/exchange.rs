@@ -11,12 +11,14 @@ use quorate::cli::failure::Failure;
 use quorate::cli::launcher;
 use serde_json::{Map, Value, json};
 
+use crate::agent::protocol::Protocol;
 use crate::agent::write_private;
 use crate::environment::Environment;
 use crate::fleet::{Fleet, FleetArgs};
 use crate::group::{Group, GroupSettings, output_addresses, setting};
 use crate::host::{Host, Running};
 use crate::output::Output;
+use crate::paths::{Callers, Port};
 use crate::settings::GroupArgs;
 use crate::suite::NODES;
 
@@ -28,6 +30,12 @@ const OUTPUT_KEYS: [&str; NODES] = ["members.0.output", "members.1.output", "mem
 const OUTPUT_PORT: u16 = 3;
 const OUCH_PORT: u16 = 4;
 const FIX_PORT: u16 = 5;
+/// The ports that this step needs beside those of the nodes.
+pub(crate) const PORTS: [Port; 3] = [
+    Port { protocol: Protocol::Tcp, offset: OUTPUT_PORT, callers: Callers::All },
+    Port { protocol: Protocol::Tcp, offset: OUCH_PORT, callers: Callers::Client },
+    Port { protocol: Protocol::Tcp, offset: FIX_PORT, callers: Callers::Client },
+];
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const RUN_TIMEOUT: Duration = Duration::from_secs(4000);
 const FIX_DICTIONARY: &str = include_str!("../examples/exchange/fix.xml");
@@ -57,7 +65,7 @@ pub(crate) struct ExchangeArgs {
 /// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &ExchangeArgs) -> Result<bool, Failure> {
     args.output.prepare()?;
-    args.fleet.run(NODES, |fleet, stop| {
+    args.fleet.run(NODES, args.output.dir(), |fleet, stop| {
         let environment = Environment::read();
         let result = measure(args, fleet, stop)?;
         let mut report = Map::from_iter([("paths".to_owned(), result["paths"].clone())]);

@@ -96,7 +96,7 @@ pub(crate) fn run(args: &FailoverArgs) -> Result<bool, Failure> {
             kind.name()
         )));
     }
-    args.fleet.run(args.nodes, |fleet, stop| run_on(args, fleet, stop))
+    args.fleet.run(args.nodes, args.output.dir(), |fleet, stop| run_on(args, fleet, stop))
 }
 
 fn run_on(args: &FailoverArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool, Failure> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate::cli::failure::Failure;
@@ -18,6 +18,8 @@ use crate::environment::Environment;
 use crate::group::{setting, this_program};
 use crate::host::Host;
 use crate::hosts::Hosts;
+use crate::paths::{NODE_PORTS, check_ports};
+use crate::record::Record;
 use crate::report::Validity;
 use crate::settings::distinct;
 use crate::stop_on_signal;
@@ -51,14 +53,32 @@ pub(crate) struct FleetArgs {
 
 impl FleetArgs {
     /// Runs a subcommand with the hosts of its nodes. A signal or a lost connection sets its flag.
+    /// If it fails or loses a node, the output of the nodes is saved in `out`.
     pub(crate) fn run<T>(
         &self,
         nodes: usize,
+        out: Option<&Path>,
         work: impl FnOnce(&Fleet, &AtomicBool) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let stop = stop_on_signal()?;
         let fleet = self.connect(nodes, &stop)?;
-        let result = work(&fleet, &stop);
+        let mut result = work(&fleet, &stop);
+        let has_failed = result.is_err() || !fleet.record.absences().is_empty();
+        if has_failed
+            && !stop.load(Ordering::Relaxed)
+            && let Some(saved) = fleet.record.save_outputs(out)
+        {
+            result = match result {
+                Ok(done) => {
+                    eprintln!("{saved}");
+                    Ok(done)
+                }
+                Err(failure) => {
+                    let causes = fleet.record.absences().into_iter().chain(fleet.closed_ports());
+                    Err(causes.fold(failure, Failure::hint).hint(saved))
+                }
+            };
+        }
         // A lost connection explains any other failure.
         let advice = "The agent there ends its processes and removes its directories when it notices the loss.";
         fleet.hosts.iter().try_for_each(Host::close).map_err(|failure| failure.hint(advice))?;
@@ -83,7 +103,7 @@ impl FleetArgs {
             Host::linked(name.clone(), link)
         };
         let hosts = self.host.iter().map(open).collect::<Result<_, _>>()?;
-        let fleet = Fleet { hosts, place: Place::Remote(self.clone()), verified: Arc::default() };
+        let fleet = Fleet { hosts, place: Place::Remote(self.clone()), ..Fleet::here() };
         fleet.program(&this)?;
         Ok(fleet)
     }
@@ -111,6 +131,7 @@ pub(crate) struct Fleet {
     place: Place,
     /// The local programs that all hosts are known to have.
     verified: Arc<Mutex<BTreeSet<PathBuf>>>,
+    pub(crate) record: Record,
 }
 
 #[derive(Clone)]
@@ -122,7 +143,12 @@ enum Place {
 
 impl Fleet {
     pub(crate) fn here() -> Self {
-        Self { hosts: vec![Host::here()], place: Place::Loopback, verified: Arc::default() }
+        Self {
+            hosts: vec![Host::here()],
+            place: Place::Loopback,
+            verified: Arc::default(),
+            record: Record::default(),
+        }
     }
 
     /// These hosts, or else the namespaces that the parent process has created with `prefix`.
@@ -141,7 +167,7 @@ impl Fleet {
             Host::linked(name, link)
         };
         let hosts = (0..nodes).map(open).collect::<Result<_, _>>()?;
-        Ok(Self { hosts, place: Place::Namespaces(namespaces), verified: Arc::default() })
+        Ok(Self { hosts, place: Place::Namespaces(namespaces), ..self.clone() })
     }
 
     /// Whether the nodes have other files, CPUs and clocks than the client.
@@ -220,6 +246,22 @@ impl Fleet {
         Ok(path)
     }
 
+    /// The nodes' ports that are closed, as the likely cause of a failure. No node may be running.
+    fn closed_ports(&self) -> Option<String> {
+        let checked = self.is_remote().then(|| check_ports(self, &NODE_PORTS))?;
+        checked.err().map(Failure::into_message)
+    }
+
+    /// Judges the client's host, and whether all nodes took part. All clusters must have ended.
+    pub(crate) fn validity(&self, client: &Environment, stop: &AtomicBool) -> Validity {
+        let mut validity = Validity::of_host(client, stop);
+        // Ctrl-C also reaches the nodes.
+        if !stop.load(Ordering::Relaxed) {
+            validity.0.extend(self.record.absences());
+        }
+        validity
+    }
+
     /// Ends the agents, and judges the client's host and all others. Adds the others to `report`.
     pub(crate) fn finish(
         &self,
@@ -236,10 +278,13 @@ impl Fleet {
                 environments.insert(host.name.clone(), environment);
             }
             report.insert("hosts".to_owned(), environments.into());
+            if !stop.load(Ordering::Relaxed) && !self.record.absences().is_empty() {
+                reasons.extend(self.closed_ports().map(|lines| lines.replace('\n', "; ")));
+            }
         }
         // The CPU time of nodes in namespaces counts as this process's own only after their agents have exited.
         self.hosts.iter().try_for_each(Host::close)?;
-        let mut validity = Validity::of_host(client, stop);
+        let mut validity = self.validity(client, stop);
         validity.0.extend(reasons);
         Ok(validity)
     }

@@ -26,6 +26,9 @@ use crate::scratch::Scratch;
 use crate::stages::Sample;
 use crate::uses::Uses;
 
+/// A node that lacks entries after a load, and gets none for this long, did not take part in it.
+const STALL: Duration = Duration::from_secs(5);
+
 /// Settings of a benchmark cluster.
 #[derive(Clone)]
 pub(crate) struct GroupSettings {
@@ -58,7 +61,7 @@ pub(crate) struct GroupSettings {
     pub(crate) each: Vec<(&'static str, Vec<String>)>,
 }
 
-/// A running cluster. Dropping it kills its nodes and removes its directories.
+/// A running cluster. Dropping it records the nodes that have not kept up, kills all, and removes its directories.
 pub(crate) struct Group {
     settings: GroupSettings,
     processes: Vec<Option<Running>>,
@@ -259,7 +262,10 @@ impl Group {
         let GroupSettings { fleet, allowed, .. } = &self.settings;
         words.insert(0, self.homes[number].program.clone().into());
         let cpus = if fleet.is_remote() { Vec::new() } else { allowed.clone() };
-        self.host(number).start(words, cpus, self.path_on(number, format!("{name}.out")))
+        let output = self.path_on(number, format!("{name}.out"));
+        let mut running = self.host(number).start(words, cpus, output)?;
+        running.keep_output(&fleet.record, name);
+        Ok(running)
     }
 
     /// Sends a signal to a node's process.
@@ -277,6 +283,53 @@ impl Group {
             checked.map_err(|cause| Failure::during("quorate node", cause))?;
         }
         Ok(())
+    }
+
+    fn sequence(&self, number: usize) -> Option<u64> {
+        self.ask(number, "status")?["sequence"].as_u64()
+    }
+
+    /// Waits for a node that should be running to reach entry `goal`. Returns why it does not.
+    fn absence(&self, number: usize, goal: u64) -> Option<String> {
+        let process = self.processes[number].as_ref()?;
+        let mut reached = None;
+        let mut deadline = Instant::now() + STALL;
+        loop {
+            if let Some(exit) = process.exit().ok()? {
+                return Some(format!("exited ({})", exit.status));
+            }
+            let is_late = Instant::now() > deadline;
+            let sequence = self.sequence(number);
+            if sequence >= Some(goal) {
+                return None;
+            }
+            if sequence > reached {
+                reached = sequence;
+                deadline = Instant::now() + STALL;
+            } else if is_late {
+                return Some(reached.map_or_else(
+                    || "gave no status".to_owned(),
+                    |entry| format!("stayed at entry {entry} of {goal}"),
+                ));
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}
+
+impl Drop for Group {
+    /// A quorum answers without the other nodes, so no client would notice that they are missing.
+    fn drop(&mut self) {
+        let nodes = 0..self.homes.len();
+        let Some(goal) = nodes.clone().filter_map(|number| self.sequence(number)).max() else {
+            return;
+        };
+        for number in nodes {
+            if let Some(why) = self.absence(number, goal) {
+                let why = format!("node {number} on host {} {why}", self.host(number).name);
+                self.settings.fleet.record.add_absence(number, why);
+            }
+        }
     }
 }
 

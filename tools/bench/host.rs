@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::agent::Agent;
 use crate::agent::link::Link;
 use crate::agent::protocol::{Exit, Request};
+use crate::record::Record;
 
 /// Lines from the end of a process's output to show when it exits.
 const OUTPUT_LINES: usize = 12;
@@ -76,7 +77,7 @@ impl Host {
         output: PathBuf,
     ) -> Result<Running, Failure> {
         let id = self.call(&Request::Start { command, cpus, output })?;
-        Ok(Running { host: self.clone(), id })
+        Ok(Running { host: self.clone(), id, kept: None })
     }
 
     /// Runs a short command, and returns its output. An error calls it `name`.
@@ -113,9 +114,15 @@ impl Drop for Directory {
 pub(crate) struct Running {
     host: Host,
     id: u32,
+    /// Where its output goes on drop, and under which name.
+    kept: Option<(Record, String)>,
 }
 
 impl Running {
+    pub(crate) fn keep_output(&mut self, record: &Record, name: &str) {
+        self.kept = Some((record.clone(), name.to_owned()));
+    }
+
     /// Its process id on that host.
     pub(crate) const fn id(&self) -> u32 {
         self.id
@@ -140,6 +147,11 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
+        if let Some((record, name)) = &self.kept
+            && let Ok(output) = self.output()
+        {
+            record.keep_output(name, output);
+        }
         // An agent that has lost its connection cleans up by itself.
         let _ = self.host.call::<()>(&Request::Kill(self.id));
     }

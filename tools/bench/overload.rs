@@ -99,7 +99,7 @@ pub(crate) fn run(args: &OverloadArgs, stop: &AtomicBool) -> Result<bool, Failur
         }
     }
 
-    let validity = Validity::of_host(&environment, stop);
+    let validity = cluster.fleet.validity(&environment, stop);
     let TurnArgs { nodes, seconds, .. } = turns;
     println!(
         "quorate-bench overload: {nodes} nodes, {command_us} us per command, {BUSY_SESSIONS} \

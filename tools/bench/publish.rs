@@ -23,7 +23,7 @@ use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings, output_addresses};
 use crate::output::{Recorded, Round, When};
 use crate::own_service::{MESSAGE_BYTES, STREAM, command};
-use crate::report::{Validity, figures_text};
+use crate::report::figures_text;
 use crate::rounds::Plan;
 use crate::settings::{GroupArgs, TurnArgs};
 
@@ -74,7 +74,7 @@ pub(crate) fn run(args: &PublishArgs, stop: &AtomicBool) -> Result<bool, Failure
         rounds.push(measured?);
     }
 
-    let validity = Validity::of_host(&environment, stop);
+    let validity = settings.fleet.validity(&environment, stop);
     let figures = figures(&rounds);
     let load = format!("{}-byte commands, {MESSAGE_BYTES}-byte messages", command(true).len());
     let TurnArgs { nodes, seconds, .. } = turns;

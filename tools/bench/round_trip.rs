@@ -29,7 +29,7 @@ pub(crate) fn floor(args: &LoadArgs, stop: &AtomicBool) -> Result<bool, Failure>
 pub(crate) fn rtt(args: &RttArgs) -> Result<bool, Failure> {
     within("--payload", args.load.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
     within("--strangers", args.strangers, 0, RATE_MAX)?;
-    args.fleet.run(args.load.turns.nodes, |fleet, stop| {
+    args.fleet.run(args.load.turns.nodes, args.load.turns.output.dir(), |fleet, stop| {
         measure("rtt", &args.load, Some(args), fleet, stop)
     })
 }

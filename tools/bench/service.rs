@@ -102,7 +102,8 @@ pub(crate) struct ServiceArgs {
 
 /// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &ServiceArgs) -> Result<bool, Failure> {
-    args.fleet.run(args.turns.nodes, |fleet, stop| run_on(args, fleet, stop))
+    args.fleet
+        .run(args.turns.nodes, args.turns.output.dir(), |fleet, stop| run_on(args, fleet, stop))
 }
 
 fn run_on(args: &ServiceArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool, Failure> {

@@ -92,7 +92,7 @@ pub(crate) fn run(args: &SoakArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let counts = soak.endure(&settings, stop)?;
     let hiccups = hiccups.end();
 
-    let mut validity = Validity::of_host(&environment, stop);
+    let mut validity = settings.fleet.validity(&environment, stop);
     soak.reasons(&counts).for_each(|why| validity.add(why));
     println!("{}", row("total", &soak.kept[0].all, UNIT));
     println!("{}", row("host hiccups", &hiccups, UNIT));

@@ -21,12 +21,14 @@ use serde_json::Value;
 use crate::agent::protocol::{Exit, Request};
 use crate::agent::{bound_to_this_thread, checksum};
 use crate::children::wait_for_run;
+use crate::exchange;
 use crate::fleet::{Fleet, FleetArgs};
 use crate::group::{program_beside, this_program};
 use crate::host::Host;
+use crate::paths::{NODE_PORTS, check_ports, round_trips_us};
 use crate::run_file::RUN_FILE;
 use crate::settings::{seconds, within};
-use saved::{Conditions, Machine, Measured, SUITE_FILE, Saved};
+use saved::{Conditions, Machine, Measured, Network, SUITE_FILE, Saved};
 use steps::Step;
 
 pub(crate) const NODES: usize = 3;
@@ -148,7 +150,7 @@ fn measure(args: &SuiteArgs, out: &Path, stop: &AtomicBool) -> Result<Saved, Fai
     let programs =
         steps.iter().map(|step| args.program_of(*step)).collect::<Result<Vec<_>, _>>()?;
     let begin = Instant::now();
-    let mut saved = args.fleet.run(NODES, |fleet, _| inspect(args, fleet, &programs))?;
+    let mut saved = args.fleet.run(NODES, None, |fleet, _| inspect(args, fleet, &programs))?;
     if let Some(earlier) = earlier {
         saved.continue_from(earlier).map_err(|why| Failure::usage(why).at(out))?;
     }
@@ -198,7 +200,7 @@ impl SuiteArgs {
     }
 }
 
-/// Checks the programs and the directory on each host, and describes the hosts.
+/// Checks the programs, the ports and the directory on each host, and describes the hosts and their network.
 fn inspect(args: &SuiteArgs, fleet: &Fleet, programs: &[PathBuf]) -> Result<Saved, Failure> {
     let this = this_program()?;
     let mut checksums = BTreeMap::new();
@@ -207,8 +209,18 @@ fn inspect(args: &SuiteArgs, fleet: &Fleet, programs: &[PathBuf]) -> Result<Save
         let name = program.file_name().unwrap_or_default().to_string_lossy().into_owned();
         checksums.insert(name, checksum(program)?);
     }
+    let mut ports = NODE_PORTS.to_vec();
+    if args.wants(Step::Exchange) {
+        ports.extend(exchange::PORTS);
+    }
+    check_ports(fleet, &ports)?;
+    let (client_us, nodes_us) = round_trips_us(fleet)?;
     let installed = fleet.program(&this)?;
-    let nodes = fleet.hosts().iter().map(|host| describe(host, &installed, Some(&args.dir)));
+    let mut why = Vec::new();
+    let nodes =
+        fleet.hosts().iter().map(|host| describe(host, &installed, Some(&args.dir), &mut why));
+    let nodes = nodes.collect::<Result<_, _>>()?;
+    let client = fleet.is_remote().then(|| describe(&Host::here(), &this, None, &mut why));
     Ok(Saved {
         version: saved::VERSION,
         conditions: Conditions {
@@ -218,13 +230,20 @@ fn inspect(args: &SuiteArgs, fleet: &Fleet, programs: &[PathBuf]) -> Result<Save
             node_cpu: args.fleet.node_cpu,
         },
         checksums,
-        nodes: nodes.collect::<Result<_, _>>()?,
-        client: fleet.is_remote().then(|| describe(&Host::here(), &this, None)).transpose()?,
+        nodes,
+        client: client.transpose()?,
+        network: Some(Network { client_us, nodes_us, why }),
         runs: BTreeMap::new(),
     })
 }
 
-fn describe(host: &Host, program: &Path, dir: Option<&Path>) -> Result<Machine, Failure> {
+/// Adds to `why` if the host's CPUs were not free for the checks so far.
+fn describe(
+    host: &Host,
+    program: &Path,
+    dir: Option<&Path>,
+    why: &mut Vec<String>,
+) -> Result<Machine, Failure> {
     eprintln!("checking host {}", host.name);
     let file_system = dir.map(|dir| {
         let probe = host.make_dir(dir)?;
@@ -233,7 +252,8 @@ fn describe(host: &Host, program: &Path, dir: Option<&Path>) -> Result<Machine, 
     let file_system = file_system.transpose()?.map(|name| name.trim().to_owned());
     // Its exit code only says whether it has findings.
     let doctor: Exit = host.call(&Request::Run(vec![program.into(), "doctor".into()]))?;
-    let [environment, _]: [Value; 2] = host.call(&Request::Describe)?;
+    let (environment, reasons): (Value, Vec<String>) = host.call(&Request::Describe)?;
+    why.extend(reasons.iter().map(|reason| format!("host {}: {reason}", host.name)));
     Ok(Machine { name: host.name.clone(), environment, file_system, doctor: doctor.output })
 }
 

@@ -17,7 +17,7 @@ use crate::environment::Environment;
 use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings};
 use crate::output::{Recorded, Round, When};
-use crate::report::{Validity, figures_text};
+use crate::report::figures_text;
 use crate::rounds::Plan;
 use crate::settings::{GroupArgs, TurnArgs, within};
 use crate::uses::{Uses, judge};
@@ -98,7 +98,7 @@ pub(crate) fn run(args: &SustainArgs, stop: &AtomicBool) -> Result<bool, Failure
         measured?;
     }
 
-    let mut validity = Validity::of_host(&environment, stop);
+    let mut validity = settings.fleet.validity(&environment, stop);
     for node in &long.untrimmed {
         validity.add(format!("retention deleted nothing on node {node}; raise --long-seconds"));
     }

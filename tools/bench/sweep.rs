@@ -13,7 +13,7 @@ use crate::environment::Environment;
 use crate::floor::Cpus;
 use crate::group::GroupSettings;
 use crate::output::Recorded;
-use crate::report::{Validity, missed_rate};
+use crate::report::missed_rate;
 use crate::rounds::{Plan, Series, run as measure};
 use crate::settings::{GroupArgs, RATE_MAX, TurnArgs, distinct, within};
 use crate::subject::Subject;
@@ -64,7 +64,7 @@ pub(crate) fn run(args: &SweepArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     if ladders.is_empty() {
         return Err(Failure::interrupted());
     }
-    let validity = Validity::of_host(&environment, stop);
+    let validity = group.fleet.validity(&environment, stop);
     let reaches: Vec<_> = ladders.iter().flat_map(|ladder| Reach::of_all(ladder)).collect();
     for reach in &reaches {
         println!("{}", reach.to_text());

@@ -19,7 +19,7 @@ use std::io;
 use std::mem::size_of;
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
-use std::process::{Command, ExitStatus};
+use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 /// Makes the kernel kill this process (SIGKILL) when the thread that started it ends. `parent` is
@@ -151,18 +151,31 @@ pub fn reap(pid: u32) -> Option<ExitStatus> {
 
 /// Sends SIGTERM to the process group of `leader`, or SIGKILL if `kills` is set.
 pub fn end_group(leader: u32, kills: bool) {
-    signal(-leader.cast_signed(), kills);
+    signal(-leader.cast_signed(), if kills { libc::SIGKILL } else { libc::SIGTERM });
 }
 
 /// Kills one process.
 pub fn kill(pid: u32) {
-    signal(pid.cast_signed(), true);
+    signal(pid.cast_signed(), libc::SIGKILL);
 }
 
-fn signal(whom: i32, kills: bool) {
+/// Sends a signal to a child. Returns the child's status instead if it has exited, because another
+/// process may have its id by then.
+///
+/// # Errors
+/// The error of waitpid(2).
+#[doc(hidden)]
+pub fn signal_child(child: &mut Child, number: libc::c_int) -> io::Result<Option<ExitStatus>> {
+    let status = child.try_wait()?;
+    if status.is_none() {
+        signal(child.id().cast_signed(), number);
+    }
+    Ok(status)
+}
+
+fn signal(whom: i32, signal: libc::c_int) {
     // Never signal 0 (this process group), 1 (init) or -1 (every process).
     if whom.unsigned_abs() > 1 {
-        let signal = if kills { libc::SIGKILL } else { libc::SIGTERM };
         // SAFETY: takes only numbers. A failure is ignored, because a process that has exited needs
         // no signal.
         unsafe { libc::kill(whom, signal) };

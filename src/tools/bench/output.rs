@@ -75,6 +75,11 @@ pub struct Kept {
 }
 
 impl Output {
+    /// The directory of `--out`.
+    pub fn dir(&self) -> Option<&Path> {
+        self.out.as_deref()
+    }
+
     /// Creates the output directory up front, so that a run does not fail at its end. Fails if the
     /// directory already contains a run.
     pub fn prepare(&self) -> Result<(), Failure> {

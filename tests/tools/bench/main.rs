@@ -22,6 +22,7 @@ mod failover;
 mod floor;
 mod host;
 mod journal;
+mod odd_hosts;
 mod overload;
 mod processes;
 mod publish;

@@ -65,6 +65,7 @@ fn resume(hosts: &SshHosts) {
     ] {
         assert!(saved["runs"].pointer(figure).and_then(Value::as_f64) > Some(0.0), "{saved}");
     }
+    assert!(saved["network"]["nodes_us"].as_f64() > Some(0.0), "{saved}");
     assert_eq!(read("report.html").matches("quorate-bench doctor:").count(), 4);
     assert_eq!(out(&bench(&hosts.folder, "suite --from results")), read("table.md"));
 }
@@ -155,6 +156,32 @@ fn saved_table_shows_only_valid_runs() {
     let valid = table(&[]);
     assert!(valid.status.success() && out(&valid).contains("| 1,230,000 |"), "{}", out(&valid));
     assert_eq!(fs::read_to_string(&readme).unwrap(), old.replace("stale\n", &out(&valid)));
+}
+
+#[test]
+fn table_gives_the_round_trips_of_the_network_and_the_tail_at_a_fixed_rate() {
+    let folder = TempDir::new().unwrap();
+    let result = json!({
+        "commit_us": {"p50": 81.2, "p99": 240.0, "p99_9": 1_234.0},
+        "settings": {"rate_per_second": 10_000},
+    });
+    let mut saved = json!({
+        "version": 1,
+        "conditions": {"hosts": [], "dir": "/var/tmp", "idle": "park"},
+        "checksums": {},
+        "nodes": [],
+        "network": {"client_us": 31.0, "nodes_us": 22.0, "why": []},
+        "runs": {"stages": {"why": [], "result": result}},
+    });
+    fs::write(folder.path().join("suite.json"), saved.to_string()).unwrap();
+    let table = out(&bench(&folder, "suite --from suite.json"));
+    for text in ["31 µs from the client", "22 µs between", "fixed 10,000", "p99.9 is 1,230 µs"] {
+        assert!(table.contains(text), "{table}");
+    }
+    saved["network"]["why"] = json!(["host a: busy"]);
+    fs::write(folder.path().join("suite.json"), saved.to_string()).unwrap();
+    let table = out(&bench(&folder, "suite --from suite.json"));
+    assert!(table.contains("round trip is unknown (host a: busy)"), "{table}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::protocol::{AGENT, Reply, Request, receive_lines, send_lines};
+use super::protocol::{AGENT, END, Reply, Request, receive_lines, send_lines};
 
 /// How long an agent that still sends heartbeats may take to reply, or to clean up.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -97,7 +97,9 @@ impl Link {
     /// Ends the agent's input, and waits for the launcher.
     pub(crate) fn close(&mut self) {
         let is_connected = self.end.set(None).is_ok();
-        self.requests = None;
+        if let Some(requests) = self.requests.take() {
+            let _ = requests.send(END.to_owned()); // the agent may be gone
+        }
         let deadline = Instant::now() + PATIENCE;
         while is_connected
             && Instant::now() < deadline

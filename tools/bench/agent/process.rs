@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorate::cli::failure::Failure;
 use quorate::cli::launcher;
-use quorate::io::process::{die_with_parent, run_on};
+use quorate::io::process::{die_with_parent, run_on, signal_child};
 
 use super::protocol::Exit;
 
@@ -86,11 +86,15 @@ impl Process {
     }
 
     pub(super) fn signal(&mut self, signal: &str) -> io::Result<()> {
-        // Another process may have its id by now.
-        if let Some(status) = self.child.try_wait()? {
+        let number = match signal {
+            "TERM" => libc::SIGTERM,
+            "STOP" => libc::SIGSTOP,
+            "CONT" => libc::SIGCONT,
+            _ => return Err(io::Error::other(format!("the agent does not send SIG{signal}"))),
+        };
+        if let Some(status) = signal_child(&mut self.child, number)? {
             return Err(io::Error::other(format!("process {} has exited ({status})", self.id())));
         }
-        launcher::run("kill", Command::new("kill").args(["-s", signal, &self.id().to_string()]))?;
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
@@ -15,6 +16,8 @@ use serde_json::Value;
 pub(crate) const AGENT: &str = "bench-agent";
 /// After this many seconds of silence, each side gives the other up by default.
 pub(crate) const TIMEOUT_S: u64 = 30;
+/// The line that ends an agent. A terminal does not pass the end of the input on.
+pub(crate) const END: &str = "end";
 /// An idle side sends an empty line this often.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 const LINE_BYTES_MAX: u64 = 64 << 20;
@@ -61,8 +64,22 @@ pub(crate) enum Request {
     Stages(PathBuf),
     /// Times synced writes in this directory, in nanoseconds.
     TimeSyncs(PathBuf),
+    /// Answers on this port, and returns the address that it has bound.
+    Listen(Protocol, SocketAddr),
+    /// Frees the ports of all `Listen` requests.
+    StopListening,
+    /// Calls a listening agent from this address. Returns the error, if there is one.
+    Reach(Protocol, IpAddr, SocketAddr),
+    /// Returns the median round trip from this address to an agent that listens for UDP, in microseconds.
+    RoundTrip(IpAddr, SocketAddr),
     /// Returns the host's environment, and why the time since the agent's start makes a run invalid.
     Describe,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Protocol {
+    Udp,
+    Tcp,
 }
 
 pub(crate) type Reply = Result<Value, String>;

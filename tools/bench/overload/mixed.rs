@@ -19,7 +19,6 @@ use crate::distribution::{PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::group::{Group, GroupSettings};
 use crate::output::{Recorded, Round};
-use crate::report::Validity;
 use crate::rounds::Plan;
 use crate::settings::{distinct, within};
 
@@ -139,7 +138,7 @@ pub(super) fn run(
         }
     }
 
-    let mut validity = Validity::of_host(&environment, stop);
+    let mut validity = cluster.fleet.validity(&environment, stop);
     validity.0.extend(elections);
     println!(
         "quorate-bench overload: {} nodes, mixed loads for {} s each",

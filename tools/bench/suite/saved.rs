@@ -23,7 +23,20 @@ pub(super) struct Saved {
     pub(super) nodes: Vec<Machine>,
     /// The client's host, if the nodes are elsewhere.
     pub(super) client: Option<Machine>,
+    /// Absent in a file of release 0.1.6.
+    pub(super) network: Option<Network>,
     pub(super) runs: BTreeMap<Step, Measured>,
+}
+
+/// Median round trips of a datagram without Quorate, each on the slowest path of its kind.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Network {
+    /// From the client to a node's host.
+    pub(super) client_us: f64,
+    /// Between the hosts of two nodes, unless they share one.
+    pub(super) nodes_us: Option<f64>,
+    /// The reasons why they include waits for a CPU.
+    pub(super) why: Vec<String>,
 }
 
 /// The options that all runs of a table must share.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::saved::{Machine, Saved};
+use super::saved::{Machine, Network, Saved};
 use super::steps::Step;
 use crate::distribution::median;
 
@@ -84,11 +84,43 @@ pub(super) fn notes(saved: &Saved) -> Vec<String> {
     let orders =
         "Orders pass a gateway on the leader's host, and their rate is with 128 in flight.";
     let notes = [
+        saved.network.as_ref().map(round_trips),
+        fixed_rate(saved),
         (has(Step::MemoryRate) || has(Step::DiskRate)).then(|| commands.to_owned()),
         has(Step::Exchange).then(|| orders.to_owned()),
         outages(saved),
     ];
     notes.into_iter().flatten().collect()
+}
+
+fn round_trips(network: &Network) -> String {
+    if let Some(why) = network.why.first() {
+        return format!("The network's own round trip is unknown ({why}).");
+    }
+    let client = rounded(network.client_us);
+    let paths = match network.nodes_us.map(rounded) {
+        None => format!("{client} µs over loopback (the median). A command needs two of them"),
+        Some(nodes) => format!(
+            "{client} µs from the client to a node, and {nodes} µs between two nodes (medians of \
+             the slowest paths). A command needs one of each"
+        ),
+    };
+    format!("The network's own round trip is {paths}.")
+}
+
+fn fixed_rate(saved: &Saved) -> Option<String> {
+    let figures = saved.runs.get(&Step::Stages)?.figures().ok()?;
+    let at = |key: &str| {
+        let figure = figures["commit_us"][key].as_f64();
+        figure.map_or_else(|| "unknown (too few samples)".to_owned(), |us| rounded(us) + " µs")
+    };
+    Some(format!(
+        "At a fixed {} commands a second in memory, the p50 is {}, the p99 is {}, and the p99.9 is {}.",
+        rounded(figures["settings"]["rate_per_second"].as_f64()?),
+        at("p50"),
+        at("p99"),
+        at("p99_9")
+    ))
 }
 
 fn outages(saved: &Saved) -> Option<String> {

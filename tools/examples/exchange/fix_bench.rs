@@ -6,6 +6,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::SystemTime;
 
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use quorate::Timestamp;
 use quorate::fix::{Decimal, Frame, Outgoing, tag};
 use tempfile::TempDir;
@@ -17,6 +19,10 @@ use crate::market::ouch::Request;
 
 /// The QuickFIX/J acceptor expects this name in upper case.
 pub(crate) const ACCOUNT: &str = "alice";
+
+/// An acceptor refuses a `SendingTime` that is two minutes off. A refusal from a clock that differs
+/// by less than this has another cause.
+const CLOCKS_APART_NS: u64 = 60_000_000_000;
 
 /// Logs on without heartbeats, because it is idle while the other paths are measured.
 pub(crate) struct Initiator {
@@ -30,6 +36,8 @@ pub(crate) struct Initiator {
     /// A rejection counts as an answer, and not as a failure.
     pub(crate) allows_rejections: bool,
     pub(crate) is_logged_out: bool,
+    /// How far the acceptor's clock is ahead of this host's, as its last Logout showed.
+    clock_offset_ns: i64,
     /// An acceptor, which exits when its stdin closes, and the directory of its store.
     acceptor: Option<(Child, TempDir)>,
 }
@@ -72,11 +80,8 @@ impl Initiator {
         password: &str,
         acceptor: Option<(Child, TempDir)>,
     ) -> Result<Self> {
-        let socket = TcpStream::connect(address)?;
-        socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
         let mut this = Self {
-            socket,
+            socket: connect(address)?,
             comp_id: account.to_uppercase(),
             input: vec![0; 64 * 1024].into(),
             unread: 0,
@@ -85,17 +90,33 @@ impl Initiator {
             unanswered: 0,
             allows_rejections: false,
             is_logged_out: false,
+            clock_offset_ns: 0,
             acceptor,
         };
-        this.send("A", |logon, _| {
+        let mut result = this.exchange_logons(password);
+        if result.is_err() && this.clock_offset_ns.unsigned_abs() > CLOCKS_APART_NS {
+            // The acceptor closes the connection once it is ready for the next Logon.
+            let _ = this.socket.read_to_end(&mut Vec::new());
+            this.socket = connect(address)?;
+            result = this.exchange_logons(password);
+        }
+        result.map(|()| this)
+    }
+
+    fn exchange_logons(&mut self, password: &str) -> Result {
+        self.unread = 0;
+        self.sent = 0;
+        self.unanswered = 0;
+        self.is_logged_out = false;
+        self.send("A", |logon, _| {
             logon.field(tag::ENCRYPT_METHOD, 0).field(tag::HEART_BT_INT, 0);
             logon.field(tag::RESET_SEQ_NUM_FLAG, 'Y').field(tag::PASSWORD, password);
         })?;
-        this.drain(0).map(|()| this)
+        self.drain(0)
     }
 
     fn send(&mut self, kind: &str, body: impl FnOnce(&mut Outgoing, Timestamp)) -> Result {
-        let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed()?.as_nanos() as u64);
+        let now = Timestamp(wall_clock_ns()?.saturating_add_signed(self.clock_offset_ns));
         (self.sent, self.unanswered) = (self.sent + 1, self.unanswered + 1);
         let mut message = Outgoing::new(kind);
         message.field(tag::MSG_SEQ_NUM, self.sent).field(tag::SENDER_COMP_ID, &self.comp_id);
@@ -137,6 +158,7 @@ impl Path for Initiator {
                     Some(b"150=F" | b"97=Y" | b"35=B") => {}
                     Some(b"35=5") => {
                         self.is_logged_out = true;
+                        self.clock_offset_ns = clock_offset_ns(body).unwrap_or_default();
                         return Err(format!("logged out: {}", body.escape_ascii()).into());
                     }
                     Some([b'1', b'1', b'2', b'=', id @ ..]) => test_id = Some(id.to_vec()),
@@ -155,6 +177,24 @@ impl Path for Initiator {
         }
         Ok(())
     }
+}
+
+fn connect(address: SocketAddr) -> Result<TcpStream> {
+    let socket = TcpStream::connect(address)?;
+    socket.set_nodelay(true)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    Ok(socket)
+}
+
+fn wall_clock_ns() -> Result<u64> {
+    Ok(SystemTime::UNIX_EPOCH.elapsed()?.as_nanos() as u64)
+}
+
+/// How far the `SendingTime` of a message is ahead of this host's clock.
+fn clock_offset_ns(body: &[u8]) -> Option<i64> {
+    let text = body.split(|&byte| byte == 1).find_map(|field| field.strip_prefix(b"52="))?;
+    let sent = Offset::UTC.to_timestamp(DateTime::strptime("%Y%m%d-%H:%M:%S%.f", text).ok()?);
+    i64::try_from(sent.ok()?.as_nanosecond() - i128::from(wall_clock_ns().ok()?)).ok()
 }
 
 /// The first such field tells what a message means for the benchmark.

@@ -9,6 +9,8 @@ struct CpuTime {
     stolen: u64,
     /// Spent idle, or waiting for a disk.
     idle: u64,
+    /// Spent on interrupts. During a run, that is mostly the kernel's work on the run's own packets.
+    interrupts: u64,
     total: u64,
 }
 
@@ -74,7 +76,8 @@ fn parse_cpu_time(stat: &str) -> Option<CpuTime> {
     let ticks: Vec<u64> =
         ticks.split_whitespace().take(8).map(str::parse).collect::<Result<_, _>>().ok()?;
     let idle = ticks.get(3)? + ticks.get(4)?;
-    Some(CpuTime { stolen: *ticks.get(7)?, idle, total: ticks.iter().sum() })
+    let interrupts = ticks.get(5)? + ticks.get(6)?;
+    Some(CpuTime { stolen: *ticks.get(7)?, idle, interrupts, total: ticks.iter().sum() })
 }
 
 fn own_ticks() -> Option<u64> {
@@ -93,7 +96,8 @@ fn disturbance(before: CpuTime, after: CpuTime, own: u64) -> Option<Disturbance>
     let total = after.total.checked_sub(before.total).filter(|total| *total > 0)?;
     let stolen = after.stolen.saturating_sub(before.stolen);
     let idle = after.idle.saturating_sub(before.idle);
-    let others = total.saturating_sub(stolen + idle + own);
+    let interrupts = after.interrupts.saturating_sub(before.interrupts);
+    let others = total.saturating_sub(stolen + idle + interrupts + own);
     let percent = |ticks: u64| (1_000.0 * ticks as f64 / total as f64).round() / 10.0;
     Some(Disturbance { stolen: percent(stolen), others: percent(others) })
 }
@@ -113,7 +117,7 @@ mod tests {
     #[test]
     fn stolen_time_is_the_eighth_number_and_guest_time_is_not_counted_twice() {
         let stat = "cpu  10 1 20 300 4 0 5 60 7 8\ncpu0 1 1 1 1 1 1 1 1 0 0\n";
-        let time = CpuTime { stolen: 60, idle: 304, total: 400 };
+        let time = CpuTime { stolen: 60, idle: 304, interrupts: 5, total: 400 };
         assert_eq!(parse_cpu_time(stat), Some(time));
         assert_eq!(parse_cpu_time("cpu  10 1 20\n"), None);
         assert_eq!(parse_cpu_time("cpu  10 1 20 x 4 0 5 60\n"), None);
@@ -122,14 +126,21 @@ mod tests {
 
     #[test]
     fn what_is_neither_idle_nor_stolen_nor_ours_is_of_others() {
-        let before = CpuTime { stolen: 0, idle: 1_000, total: 5_000 };
-        let after = CpuTime { stolen: 10, idle: 1_100, total: 5_200 };
+        let before = CpuTime { stolen: 0, idle: 1_000, interrupts: 0, total: 5_000 };
+        let after = CpuTime { stolen: 10, idle: 1_100, interrupts: 0, total: 5_200 };
         let found = disturbance(before, after, 50);
         assert_eq!(found, Some(Disturbance { stolen: 5.0, others: 20.0 }));
         // The two counters are sampled separately, so the difference is clamped at zero.
         let found = disturbance(before, after, 95);
         assert_eq!(found.map(|found| found.others), Some(0.0));
         assert_eq!(disturbance(before, before, 0), None);
+    }
+
+    #[test]
+    fn time_in_interrupts_is_not_of_other_processes() {
+        let before = parse_cpu_time("cpu  0 0 0 0 0 0 0 0 0 0\n").unwrap();
+        let after = parse_cpu_time("cpu  20 0 12 50 0 3 15 0 0 0\n").unwrap();
+        assert_eq!(disturbance(before, after, 30).map(|found| found.others), Some(2.0));
     }
 
     #[test]
