@@ -11,6 +11,13 @@ enum Command {
     Amend { previous: u64, price: f64 },
     Take { maker: u64, host: Ipv4Addr },
     Counter { maker: u64, token: u64 },
+    Book { token: u64, lots: u64 },
+    Expire { which: u64 },
+}
+
+#[derive(Serialize, Deserialize)]
+struct Booked {
+    token: u64,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -19,6 +26,7 @@ struct Done {
 }
 
 const TAKEN: TypedStream<Done> = TypedStream::public("taken");
+const BOOKED: TypedStream<Booked> = TypedStream::public("booked");
 
 state! {
     struct Deals {
@@ -33,10 +41,11 @@ impl Machine for Deals {
     type Error = ();
     type Query = ();
     type Answer = ();
-    type Event = ();
+    type Event = Booked;
 
     fn declare(types: &mut Types) {
         TAKEN.declare(types);
+        BOOKED.declare(types);
     }
 
     fn id_fields() -> Option<&'static [IdFields]> {
@@ -48,6 +57,10 @@ impl Machine for Deals {
     fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<Done, ()> {
         if let Command::Take { .. } = command {
             TAKEN.publish(cx, &Done { deal: 9000 + *self.count.get() });
+        }
+        if let Command::Book { token, .. } | Command::Expire { which: token } = command {
+            cx.emit(&Booked { token });
+            BOOKED.publish(cx, &Booked { token });
         }
         self.count.update(|count| *count += 1);
         Ok(Done { deal: 9000 + *self.count.get() })

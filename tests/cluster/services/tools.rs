@@ -266,6 +266,28 @@ fn typed_ids_are_followed_within_an_anonymous_session_and_any_value_is_found() {
 }
 
 #[test]
+fn event_or_public_message_does_not_lead_to_another_senders_order() {
+    let mut group = DEALS.start(1, &[]);
+    printed(DEALS.command(), &group, "identity issue alice bob --dir . --config group/node-0.toml");
+    for (name, commands) in [
+        ("alice", r#"{"Book":{"token":700,"lots":11}}"#),
+        ("bob", r#"{"Book":{"token":700,"lots":22}} {"Expire":{"which":700}}"#),
+        ("alice", r#"{"Expire":{"which":700}}"#),
+    ] {
+        let credential = group.path().join(format!("{name}.credential"));
+        DEALS.ok(&group, 0, &["send", "--credential", credential.to_str().unwrap()], commands);
+    }
+    group.stop(0);
+    for program in [DEALS.command(), log_tool()] {
+        let text = printed(program, &group, "trace group/node-0 token=700 --sender alice");
+        let later: Vec<_> = text.split("later entry").skip(1).collect();
+        assert!(later.len() == 2 && !text.contains(r#""lots":22"#), "{text}");
+        assert!(later[0].contains("guess=700") && later[0].contains("sender=bob"), "{text}");
+        assert!(!later[1].contains("guess") && later[1].contains("sender=alice"), "{text}");
+    }
+}
+
+#[test]
 fn assigned_id_leads_to_its_own_order_across_a_snapshot_and_a_restore() {
     let mut group = DEALS.start(1, &[]);
     let run = |group: &Group, line: &str| {

@@ -521,10 +521,12 @@ impl Tracer<'_> {
             self.reached = Some((applied.entry.sequence.0, applied.entry.time));
             let client = |session| Some(entry::client(self.reader, session)?.0);
             let events = self.story.later(&applied, client);
-            self.story.started.retain(|started| match started {
+            let is_open = |started: &Started| match started {
                 Started::Call(event) => replay.is_unfinished(*event),
                 Started::Timer(_) => applied.finishes != Some(*started),
-            });
+            };
+            self.story.started.retain(is_open);
+            self.story.foreign.retain(is_open);
             if !events.is_empty() {
                 return Ok(events);
             }

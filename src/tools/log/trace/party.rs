@@ -3,8 +3,10 @@
 /// Whose a command or a message is.
 #[derive(Clone, Copy)]
 pub(super) enum Party<'a> {
-    /// A public message, an event or a timer may concern every sender.
+    /// Matches every sender.
     Anyone,
+    /// A timer or the result of a call, which no client has sent. It matches no sender.
+    Nobody,
     Identity(&'a str),
     /// A session without a known identity, and its client's name if the log has that.
     Session(u64, Option<&'a str>),
@@ -43,7 +45,7 @@ pub(super) enum Scope {
 impl Scope {
     pub(super) fn of(party: Party<'_>) -> Self {
         match party {
-            Party::Anyone => Self::All,
+            Party::Anyone | Party::Nobody => Self::All,
             Party::Identity(name) => Self::Identity(name.to_owned()),
             Party::Session(session, _) => Self::Session(session),
         }

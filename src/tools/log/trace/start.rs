@@ -185,7 +185,10 @@ impl Tracer<'_> {
         {
             let sequence = likely.stamp.sequence;
             next = sequence.next();
-            if likely.messages.iter().any(|it| self.story.is_published_in(it.stream, &it.bytes))
+            if likely
+                .messages
+                .iter()
+                .any(|it| self.story.is_published_in(it.stream, &it.bytes, Party::Anyone))
                 && entry::stamp(self.reader, sequence) == Some(likely.stamp)
             {
                 let command = entry::by_sequence(self.reader, sequence.0).ok().flatten();

@@ -47,31 +47,43 @@ impl Tracer<'_> {
         let command = self.search(&wanted, *after + 1)?;
         let last = command.as_ref().map(|(command, _)| command.header.sequence().0 - 1);
         let last = last.or(self.reached.map(|(entry, _)| entry)).unwrap_or(0);
-        let aside = |guess: &Term| Story::new(self.story.printer, vec![guess.clone()]);
-        let guesses: Vec<_> = self.story.guesses.iter().map(aside).collect();
+        let own = self.story.asides(&self.story.terms);
+        let guesses = self.story.asides(&self.story.guesses);
         while (entries.len() as u64) < limit
             && let Some(next) = stored.next_from(Sequence(*after + 1))
             && next.stamp.sequence.0 <= last
         {
             let Stamp { sequence, time } = next.stamp;
             *after = sequence.0;
-            let related = |story: &Story<'_>| -> Vec<_> {
-                let found =
-                    next.messages.iter().filter(|it| story.is_published_in(it.stream, &it.bytes));
-                found.map(|message| self.published(message)).collect()
+            let related = |story: &Story<'_>, sender: Party<'_>| -> Vec<_> {
+                let all = next.messages.iter();
+                all.filter(|it| story.is_published_in(it.stream, &it.bytes, sender)).collect()
             };
-            let certain = related(&self.story);
-            let guess = guesses.iter().find(|it| certain.is_empty() && !related(it).is_empty());
-            let messages = guess.map_or(certain, related);
-            if messages.is_empty() || entry::stamp(self.reader, sequence) != Some(next.stamp) {
+            let may_be_related = |story: &&Story<'_>| !related(story, Party::Anyone).is_empty();
+            if !own.iter().chain(&guesses).any(|story| may_be_related(&story))
+                || entry::stamp(self.reader, sequence) != Some(next.stamp)
+            {
                 continue;
             }
             let cause = entry::by_sequence(self.reader, sequence.0).ok().flatten();
+            let session = cause.as_ref().map(|command| command.prefix.session.get());
+            let client = session.and_then(|session| self.senders.of(self.reader, session));
+            let sender = session.map_or(Party::Nobody, |id| Party::of_client(id, client.as_ref()));
+            let mut guess = None;
+            if related(&self.story, sender).is_empty() {
+                let commands = cause.as_ref().map_or(&[][..], |command| &command.parts);
+                let doubtful = own.iter().filter(|story| !story.is_reused_in(commands));
+                guess = doubtful.chain(&guesses).find(may_be_related);
+                if guess.is_none() {
+                    continue;
+                }
+            }
+            let messages = related(guess.unwrap_or(&self.story), Party::Anyone);
+            let messages: Vec<_> = messages.into_iter().map(|it| self.published(it)).collect();
             let mut events =
                 vec![heading(next.stamp, cause.as_ref(), guess.map(|it| &it.terms[0]))];
             events.extend(cause.iter().flat_map(|command| self.describe(command).0));
             events.extend(messages);
-            let session = cause.map(|command| command.prefix.session.get());
             events.extend(self.story.waits(sequence, time, session));
             entries.push(events);
         }

@@ -26,6 +26,8 @@ pub(super) struct Story<'a> {
     /// A value of the reply that may be an id, and an anonymous sender's ids in other sessions.
     pub(super) guesses: Vec<Term>,
     pub(super) started: Vec<Started>,
+    /// The timers and calls of other senders' orders that have the same id.
+    pub(super) foreign: Vec<Started>,
     pub(super) slow: Vec<SlowRecord>,
     /// Only the first reply assigns the order's id.
     has_reply: bool,
@@ -40,6 +42,7 @@ impl<'a> Story<'a> {
             terms,
             guesses: Vec::new(),
             started: Vec::new(),
+            foreign: Vec::new(),
             slow: Vec::new(),
             has_reply: false,
             owner: None,
@@ -51,21 +54,18 @@ impl<'a> Story<'a> {
         replies(entry).iter().any(|reply| self.is_in(MessageKind::Reply, reply, sender))
     }
 
-    /// Whether anything but a client's command has a term.
+    /// Whether anything but a client's command has a term. Output without an owner counts as that of `sender`.
     pub(super) fn is_in_output(
         &self,
         Applied { entry, call_result, .. }: &Applied,
         sender: Party<'_>,
     ) -> bool {
         self.is_in_reply(entry, sender)
-            || entry.messages.iter().any(|it| self.is_published_in(it.stream, &it.bytes))
-            || entry
-                .emitted
-                .iter()
-                .any(|event| self.is_in(MessageKind::Event, event, Party::Anyone))
+            || entry.messages.iter().any(|it| self.is_published_in(it.stream, &it.bytes, sender))
+            || entry.emitted.iter().any(|event| self.is_in(MessageKind::Event, event, sender))
             || call_result
                 .iter()
-                .any(|(command, _)| self.is_in(MessageKind::Command, command, Party::Anyone))
+                .any(|(command, _)| self.is_in(MessageKind::Command, command, sender))
     }
 
     /// A FIX message uses up its sequence number even if it is refused, so the engine sees a success.
@@ -107,6 +107,7 @@ impl<'a> Story<'a> {
             {
                 named.clone()
             }
+            (Party::Anyone | Party::Nobody, _) => self.owner.clone().unwrap_or(Scope::All),
             _ => Scope::of(sender),
         };
         let declared = self.printer.id_fields();
@@ -119,7 +120,11 @@ impl<'a> Story<'a> {
         {
             return false;
         }
-        let ids = Term::ids_in(message, &scope, declared);
+        let mut ids = Term::ids_in(message, &scope, declared);
+        // The result of a call does not say whose ids it has.
+        if matches!(sender, Party::Anyone | Party::Nobody) {
+            ids.retain(|id| id.scope == Scope::All);
+        }
         for id in &ids {
             if declared.is_none() && matches!(id.scope, Scope::Session(_)) {
                 let mut guess = id.clone();
@@ -154,11 +159,29 @@ impl<'a> Story<'a> {
         )
     }
 
-    pub(super) fn is_published_in(&self, stream: StreamName, bytes: &[u8]) -> bool {
+    /// A public message counts as that of `sender`.
+    pub(super) fn is_published_in(
+        &self,
+        stream: StreamName,
+        bytes: &[u8],
+        sender: Party<'_>,
+    ) -> bool {
         let owner = stream.owner();
-        self.mentions(bytes, Party::or_anyone(owner.as_ref().map(IdentityName::as_str)), || {
-            self.printer.published(stream, bytes)
-        })
+        let party = owner.as_ref().map_or(sender, |name| Party::Identity(name.as_str()));
+        self.mentions(bytes, party, || self.printer.published(stream, bytes))
+    }
+
+    /// A separate story for each term, for the entries that this one must not follow.
+    pub(super) fn asides(&self, terms: &[Term]) -> Vec<Self> {
+        terms.iter().map(|term| Self::new(self.printer, vec![term.clone()])).collect()
+    }
+
+    /// Whether one of these commands gives its sender's own order the value of a term.
+    pub(super) fn is_reused_in(&self, commands: &[Vec<u8>]) -> bool {
+        let declared = self.printer.id_fields();
+        let mut values =
+            commands.iter().map(|bytes| self.printer.value(MessageKind::Command, bytes));
+        values.any(|value| self.terms.iter().any(|term| term.is_senders_id_in(&value, declared)))
     }
 
     /// Describes a later entry, or returns nothing if it is unrelated. `client` looks up the name of a session.
@@ -171,6 +194,9 @@ impl<'a> Story<'a> {
         let certain = self.related(applied, &mut client);
         if is_shown(&certain) {
             return certain;
+        }
+        if let Some(guess) = self.guess_from_output(applied, &mut client) {
+            return guess;
         }
         for index in 0..self.guesses.len() {
             // A separate story takes the entry's ids, timers and calls, so that this one does not follow them.
@@ -186,6 +212,36 @@ impl<'a> Story<'a> {
         certain
     }
 
+    /// Describes an entry of another sender, or of none, whose output has a sender's id. An event or a
+    /// public message does not say whose id that is.
+    fn guess_from_output(
+        &mut self,
+        applied: &Applied,
+        client: impl FnOnce(u64) -> Option<String>,
+    ) -> Option<Vec<Event>> {
+        if !self.is_in_output(applied, Party::Anyone) {
+            return None;
+        }
+        let entry = &applied.entry;
+        let is_foreign = |aside: &Self| {
+            applied.finishes.is_some_and(|it| self.foreign.contains(&it))
+                || (entry.session.is_some() && aside.is_reused_in(commands_of(applied)))
+                || aside.is_in_reply(entry, Party::Anyone)
+        };
+        let mut asides = self.asides(&self.terms).into_iter();
+        let found = asides.find(|it| it.is_in_output(applied, Party::Anyone) && !is_foreign(it));
+        let Some(mut aside) = found else {
+            let calls = (applied.first_event..).take(entry.emitted.len()).map(Started::Call);
+            self.foreign.extend(calls.chain(applied.timers.clone().map(Started::Timer)));
+            return None;
+        };
+        let guess = json!(aside.terms[0].value);
+        let mut events = aside.describe(applied, sender_of(entry, client).as_deref(), false);
+        events[0].detail["guess"] = guess;
+        events.extend(self.waits_of(applied));
+        Some(events)
+    }
+
     /// Whether any later entry could belong to the trace.
     pub(super) fn is_open(&self) -> bool {
         !self.terms.is_empty() || !self.started.is_empty() || !self.guesses.is_empty()
@@ -198,11 +254,7 @@ impl<'a> Story<'a> {
     ) -> Vec<Event> {
         let entry = &applied.entry;
         let identity = entry.identity.as_ref().map(IdentityName::as_str);
-        let commands = match (&entry.action, &applied.call_result) {
-            (Action::Commands { commands, .. }, _) => &commands[..],
-            (_, Some((command, _))) => core::slice::from_ref(command),
-            _ => &[],
-        };
+        let commands = commands_of(applied);
         let has_value = |party: Party<'_>| {
             commands.iter().any(|it| self.is_in(MessageKind::Command, it, party))
         };
@@ -214,8 +266,12 @@ impl<'a> Story<'a> {
         }
         // The name of an anonymous client takes a search, so it is only now compared.
         let session = entry.session.map(|session| session.0);
-        let sender = identity.map(str::to_owned).or_else(|| client(session?));
-        let party = session.map_or(Party::Anyone, |id| Party::of(id, identity, sender.as_deref()));
+        let sender = sender_of(entry, client);
+        let party = match session {
+            Some(id) => Party::of(id, identity, sender.as_deref()),
+            None if is_caused => Party::Anyone,
+            None => Party::Nobody,
+        };
         let is_own = has_value(party);
         if is_own {
             self.follow_ids(commands, party);
@@ -224,6 +280,15 @@ impl<'a> Story<'a> {
             let skipped = is_in_doubt.then(|| Event::skipped(&[entry.sequence.0], 1));
             return skipped.into_iter().collect();
         }
+        let mut events = self.describe(applied, sender.as_deref(), is_own || is_caused);
+        events.extend(self.waits_of(applied));
+        events
+    }
+
+    /// The heading of a later entry, its commands and its results.
+    fn describe(&mut self, applied: &Applied, sender: Option<&str>, is_own: bool) -> Vec<Event> {
+        let entry = &applied.entry;
+        let session = entry.session.map(|session| session.0);
         let cause = match (&entry.action, applied.finishes) {
             (Action::Commands { .. }, _) => None,
             (_, Some(Started::Call(number))) => Some(format!("the result of call {number}")),
@@ -231,9 +296,8 @@ impl<'a> Story<'a> {
         };
         let detail = json!({ "sequence": entry.sequence.0, "session": session, "value": cause });
         let mut events = vec![Event { what: "later entry", time: Some(entry.time), detail }];
-        events.extend(self.commands(commands, sender.as_deref()));
-        events.extend(self.results(applied, is_own || is_caused));
-        events.extend(self.waits_of(applied));
+        events.extend(self.commands(commands_of(applied), sender));
+        events.extend(self.results(applied, is_own));
         events
     }
 
@@ -273,7 +337,7 @@ impl<'a> Story<'a> {
             }
         }
         for Published { stream, number, bytes, .. } in &entry.messages {
-            if is_own || self.is_published_in(*stream, bytes) {
+            if is_own || self.is_published_in(*stream, bytes, Party::Anyone) {
                 events.push(self.published(*stream, *number, bytes));
             }
         }
@@ -362,6 +426,18 @@ impl<'a> Story<'a> {
         }
         events
     }
+}
+
+fn commands_of(applied: &Applied) -> &[Vec<u8>] {
+    match (&applied.entry.action, &applied.call_result) {
+        (Action::Commands { commands, .. }, _) => commands,
+        (_, Some((command, _))) => core::slice::from_ref(command),
+        _ => &[],
+    }
+}
+
+fn sender_of(entry: &Entry, client: impl FnOnce(u64) -> Option<String>) -> Option<String> {
+    entry.identity.map(|name| name.to_string()).or_else(|| client(entry.session?.0))
 }
 
 fn replies(entry: &Entry) -> &[Vec<u8>] {

@@ -136,6 +136,12 @@ impl Term {
         kinds(declared).filter_map(id).collect()
     }
 
+    /// Whether the message gives its sender's own order an id of this value.
+    pub(super) fn is_senders_id_in(&self, message: &Value, declared: Option<&[IdFields]>) -> bool {
+        let ids = Self::ids_in(message, &Scope::Anonymous, declared);
+        ids.iter().any(|id| id.scope != Scope::All && id.value == self.value)
+    }
+
     /// The first field with a usual name of an id.
     fn id_in(command: &Value, sender: &Scope) -> Option<Self> {
         let mut id = None;
