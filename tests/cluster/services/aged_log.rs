@@ -107,6 +107,16 @@ fn aged_log_gives_the_answers_of_the_whole_log_or_says_what_is_missing() {
         assert_eq!(story(&joined), story(&whole));
         assert_eq!(joined.contains("from=1\n"), !flags.contains("--backup"), "{joined}");
     }
+    // These backups begin after the command, end before the log, and do not exist.
+    for (log, backup) in [
+        ("backups/late --archive archive", "backups/late"),
+        ("backups/late", "backups/early"),
+        ("backups/late", "absent"),
+    ] {
+        let what = if log.contains("--archive") { "balance=4242" } else { "balance=1001" };
+        let alone = trace(&format!("{log} {what}"));
+        assert_eq!(story(&trace(&format!("{log} {what} --backup {backup}"))), story(&alone));
+    }
     let by_entry = trace(&format!("backups/late --entry {} {configured}", first_entry(&whole)));
     assert_eq!(story(&by_entry), story(&whole)[..3]);
     shows(&["does not lead to entry"], || trace(&format!("{old} --archive backups/early")));

@@ -11,55 +11,77 @@ use quorate_runtime::terminal::complain;
 
 use super::entry::stamp;
 
-/// Each backup with the last entry of its oldest snapshot, oldest first.
+pub(super) struct Backup {
+    pub(super) path: PathBuf,
+    /// The last entry of its oldest snapshot.
+    start: Sequence,
+    /// The log begins no later than the backup ends.
+    is_continued: bool,
+    /// It ends in another history than the log.
+    pub(super) diverges: bool,
+}
+
+/// The oldest is first.
 #[derive(Default)]
-pub(super) struct Backups(Vec<(Sequence, PathBuf)>);
+pub(super) struct Backups(Vec<Backup>);
 
 impl Backups {
     /// The backups of the cluster of `log` in the directory `path`, or else `path` itself.
     pub(super) fn at(path: &Path, log: &mut LogReader) -> Self {
         let group = log.group();
+        let before_log = log.before().sequence;
         let below = path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
         // `backup --keep` is writing or deleting a partial one.
         let whole = below.filter(|path| path.extension().is_none_or(|it| it != "partial"));
         let mut found: Vec<_> =
             whole.filter_map(|path| Some((start(&path, group)?, path))).collect();
         if found.is_empty() {
-            found.push((Sequence(0), path.to_owned()));
+            found.push((start(path, group).unwrap_or(Sequence(0)), path.to_owned()));
         }
         found.sort();
-        let mut has_older = false;
-        found.retain(|(_, backup)| {
-            if diverges(backup, log) != Some(true) {
-                has_older = true;
-                return true;
-            }
-            // It may be the only source of a state from before the histories diverge.
-            if !has_older {
+        let mut backups: Vec<Backup> = Vec::new();
+        for (start, path) in found {
+            let end = read_manifest(&BesideDisk::new(&path)).ok().map(|it| it.end.sequence);
+            let is_continued = end.is_none_or(|end| end >= before_log);
+            let diverges = end.and_then(|end| diverges(&path, end, log)) == Some(true);
+            if diverges {
+                if backups.iter().any(|older| older.is_continued && !older.diverges) {
+                    continue;
+                }
+                // It may be the only source of a state from before the histories diverge.
                 complain(&format_args!(
                     "warning: {} ends in another history than this log, as after a restore; its replay may fail or show undone entries, so prefer an earlier backup",
-                    backup.display()
+                    path.display()
                 ));
             }
-            !has_older
-        });
-        Self(found)
+            backups.push(Backup { path, start, is_continued, diverges });
+        }
+        if !backups.iter().any(|backup| backup.is_continued) {
+            complain(&format_args!(
+                "warning: no replay starts in {}, because it ends before this log begins with entry {}; add --archive, or name a later backup",
+                path.display(),
+                before_log.next()
+            ));
+        }
+        Self(backups)
     }
 
     pub(super) fn newest_first(&self) -> impl Iterator<Item = &Path> {
-        self.0.iter().rev().map(|(_, path)| path.as_path())
+        self.0.iter().rev().map(|backup| backup.path.as_path())
     }
 
-    /// The newest backup that has a state before `entry`, or else the oldest.
-    pub(super) fn before(&self, entry: Option<Sequence>) -> Option<&Path> {
-        let newest = self.0.iter().rfind(|(start, _)| Some(*start) < entry);
-        newest.or(self.0.first()).map(|(_, path)| path.as_path())
+    /// The backups from which a replay can reach `entry`, nearest first. Without one, the oldest is first.
+    pub(super) fn leading_to(&self, entry: Option<Sequence>) -> Vec<&Backup> {
+        let continued = self.0.iter().filter(|backup| backup.is_continued);
+        match entry {
+            Some(entry) => continued.rev().filter(|backup| backup.start < entry).collect(),
+            None => continued.collect(),
+        }
     }
 }
 
 /// Whether the last entry that both have differs. `None` if they do not overlap.
-fn diverges(backup: &Path, log: &mut LogReader) -> Option<bool> {
-    let end = read_manifest(&BesideDisk::new(backup)).ok()?.end.sequence;
+fn diverges(backup: &Path, end: Sequence, log: &mut LogReader) -> Option<bool> {
     // The search for an entry after the log stops at its end.
     let logged = stamp(log, end).or_else(|| {
         let last = log.before().sequence.min(end);

@@ -173,7 +173,10 @@ pub fn run(
             Some(path) => Backups::at(path, &mut open_continuation(source, settings)?),
             None => Backups::default(),
         };
-        let printer = &Printer::of(backups.newest_first().next().unwrap_or(path));
+        // An archive may not record its service, and a backup may lack the log's newest schema.
+        let own = Printer::of(path);
+        let backup = backups.newest_first().next().filter(|_| own.service.is_none());
+        let printer = &backup.map_or(own, Printer::of);
         let story = Story::new(printer, Vec::new());
         let directories = [path].into_iter().chain(backups.newest_first());
         let mut tracer = Tracer {
@@ -204,7 +207,7 @@ fn configured_archive<'a>(settings: Option<&'a Settings>, log: &Path) -> Option<
 fn open_continuation(source: &Source, settings: Option<&Settings>) -> Result<LogReader, Failure> {
     let mut reader = source.open_with(ReadOptions::default())?;
     let archive = configured_archive(settings, source.path());
-    // The replay reports the gap if it needs an archive that does not fit.
+    // An archive that does not fit leaves a gap after the backups, which is reported.
     if let Some(archive) = archive.and_then(|path| reader.check_archive(path).ok()) {
         reader.join(archive).map_err(Failure::failed)?;
     }
@@ -338,32 +341,57 @@ impl Tracer<'_> {
     }
 
     /// Restores the last snapshot before `entry`. Without one, it starts as early as possible.
+    /// A backup takes the place of the log's own start only if it is at least as good.
     fn open_replay(&self, entry: Option<Sequence>) -> Result<Replay, Unavailable> {
-        let path = self.source.path();
-        let backup = self.backups.before(entry).filter(|_| path.is_dir()).map(Source::at);
-        let service = (self.new_service)();
+        let own = self.replay_in(self.source, entry);
+        if !self.source.path().is_dir() {
+            return own;
+        }
+        let own_start = own.as_ref().ok().map(Replay::next_entry);
+        let mut failure = None;
+        for backup in self.backups.leading_to(entry) {
+            if backup.diverges && own.is_ok() {
+                continue;
+            }
+            match self.replay_in_backup(&backup.path, entry) {
+                Ok(replay) => {
+                    let start = replay.next_entry();
+                    let is_better =
+                        |own: Sequence| if entry.is_some() { own > start } else { own < start };
+                    return if own_start.is_some_and(is_better) { own } else { Ok(replay) };
+                }
+                Err(why) => failure = failure.or(Some(why)),
+            }
+        }
+        if let (Ok(_), Some(Unavailable::Replay(why))) = (&own, &failure) {
+            complain(&format_args!("warning: the replay does not start in a backup: {why}"));
+        }
+        own.map_err(|why| failure.unwrap_or(why))
+    }
+
+    fn replay_in(&self, source: &Source, entry: Option<Sequence>) -> Result<Replay, Unavailable> {
         let start = Start {
             after: entry.map(|entry| Sequence(entry.0.saturating_sub(1))),
             // A search would otherwise replay the whole log.
             uses_history: entry.is_some() || self.args.since.is_some(),
         };
-        let mut replay = Replay::open(
-            backup.as_ref().unwrap_or(self.source),
-            self.story.printer,
-            service,
-            self.settings,
-            start,
-            self.open_stored(),
-        )
-        .map_err(|why| match (why, &backup) {
-            (Unavailable::Replay(why), Some(backup)) => {
-                Unavailable::Replay(format!("in {}, {why}", backup.path().display()).into())
+        let service = (self.new_service)();
+        Replay::open(source, self.story.printer, service, self.settings, start, self.open_stored())
+    }
+
+    fn replay_in_backup(
+        &self,
+        backup: &Path,
+        entry: Option<Sequence>,
+    ) -> Result<Replay, Unavailable> {
+        let mut replay = self.replay_in(&Source::at(backup), entry).map_err(|why| match why {
+            Unavailable::Replay(why) => {
+                Unavailable::Replay(format!("in {}, {why}", backup.display()).into())
             }
-            (why, _) => why,
+            why => why,
         })?;
-        let continuation = backup.map(|_| open_continuation(self.source, self.settings));
-        replay.continuation =
-            continuation.transpose().map_err(|error| Unavailable::Replay(error.into()))?;
+        let log = open_continuation(self.source, self.settings);
+        replay.continuation = Some(log.map_err(|error| Unavailable::Replay(error.into()))?);
         Ok(replay)
     }
 
