@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::bridge::{ControlEnd, Refusal, bridge};
 use super::connection::{self, Routes};
@@ -28,7 +28,9 @@ use quorate_host::security::certificates::Credentials;
 use quorate_io::process::background;
 
 /// One more connection evicts another, so idle clients cannot lock out a probe.
-const CONNECTIONS_MAX: usize = 64;
+const CONNECTIONS_MAX: usize = 256;
+/// A connection is evicted only at this age, so that clients that connect together take turns.
+const GRACE: Duration = Duration::from_secs(1);
 const BACKLOG: u32 = 256;
 /// How often the end of the node is checked.
 const TICK: Duration = Duration::from_millis(50);
@@ -146,8 +148,31 @@ fn listen(address: SocketAddr) -> io::Result<(TcpListener, ParkedRuntime)> {
     Ok((listener, runtime))
 }
 
+struct Open {
+    address: IpAddr,
+    since: Instant,
+    task: JoinHandle<()>,
+}
+
+/// Waits until a connection has ended or may be evicted. Returns whether it has evicted one.
+async fn make_room(open: &mut Vec<Open>) -> bool {
+    loop {
+        open.retain(|it| !it.task.is_finished());
+        if open.len() < CONNECTIONS_MAX {
+            return false;
+        }
+        let addresses: Vec<_> = open.iter().map(|it| it.address).collect();
+        let place = victim(&addresses);
+        let Some(left) = GRACE.checked_sub(open[place].since.elapsed()) else {
+            open.remove(place).task.abort();
+            return true;
+        };
+        sleep(left.min(TICK)).await;
+    }
+}
+
 async fn accept(listener: TcpListener, context: Rc<impl Routes>, ended: &AtomicBool) {
-    let mut open: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
+    let mut open = Vec::new();
     while !ended.load(Ordering::Acquire) {
         let (stream, peer) = match timeout(TICK, listener.accept()).await {
             Ok(Ok(accepted)) => accepted,
@@ -158,17 +183,14 @@ async fn accept(listener: TcpListener, context: Rc<impl Routes>, ended: &AtomicB
             }
             Err(_) => continue,
         };
-        open.retain(|(_, task)| !task.is_finished());
-        if open.len() >= CONNECTIONS_MAX {
-            let addresses: Vec<_> = open.iter().map(|(address, _)| *address).collect();
-            open.remove(victim(&addresses)).1.abort();
+        if make_room(&mut open).await {
             context.count(Refusal::Evicted);
         }
         let _ = stream.set_nodelay(true); // the connection also works without
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let context = Rc::clone(&context);
         let task = async move { connection::serve(&*context, stream, peer).await };
-        open.push((peer.ip(), spawn_local(task)));
+        open.push(Open { address: peer.ip(), since: Instant::now(), task: spawn_local(task) });
         sleep(ACCEPT_PAUSE).await;
     }
     // Lets the answer to `stop` leave.
@@ -184,6 +206,23 @@ fn victim(addresses: &[IpAddr]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn full_server_evicts_only_a_connection_that_has_had_its_grace() {
+        let runtime = Builder::new_current_thread().enable_time().build().unwrap();
+        LocalSet::new().block_on(&runtime, async {
+            let address = IpAddr::from([10, 0, 0, 1]);
+            let idle = |since| Open { address, since, task: spawn_local(std::future::pending()) };
+            // No stall of the host lets these age.
+            let young = Instant::now() + 3600 * GRACE;
+            let mut open: Vec<_> = (1..CONNECTIONS_MAX).map(|_| idle(young)).collect();
+            open.push(Open { address, since: young, task: spawn_local(async {}) });
+            assert!(!make_room(&mut open).await);
+            open.insert(0, idle(Instant::now() - GRACE));
+            assert!(make_room(&mut open).await);
+            assert!(open.iter().all(|it| it.since == young));
+        });
+    }
 
     #[test]
     fn eviction_takes_the_oldest_connection_of_the_busiest_address() {

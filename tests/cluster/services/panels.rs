@@ -1,7 +1,6 @@
 //! Browser panels: the HTTPS API of a node and of an edge, and the example page.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
@@ -109,20 +108,21 @@ impl Room {
 
     /// The module ignores these calls, so they pile up even on a slow host. The edge stays busy afterwards.
     fn assert_edge_refuses_a_flood(&self, token: &str) {
-        let call = json!({"module": "light", "method": "ignore", "within_ms": 25_000});
-        let mut curl = self.curl(token);
-        curl.args(["--parallel", "--parallel-immediate", "--no-buffer", "-d", &call.to_string()]);
-        curl.arg(format!("https://{}/location/exec?[1-100]", self.edge));
-        let mut flood = curl.stdout(Stdio::piped()).spawn().unwrap();
-        let mut answers = Vec::new();
-        let is_refused = BufReader::new(flood.stdout.as_mut().unwrap())
-            .lines()
-            .map_while(Result::ok)
-            .inspect(|line| answers.push(line.clone()))
-            .any(|line| line.contains("too many requests"));
-        flood.kill().unwrap();
-        flood.wait().unwrap();
-        assert!(is_refused, "{answers:#?}");
+        let call = |ms: u32| json!({"module": "light", "method": "ignore", "within_ms": ms});
+        let mut floods = Vec::new();
+        eventually("a refusal", || {
+            // Many more handshakes at once would time out on a slow host.
+            let mut curl = self.curl(token);
+            curl.args(["--parallel", "--parallel-immediate", "-d", &call(25_000).to_string()]);
+            curl.arg(format!("https://{}/location/exec?[1-16]", self.edge));
+            floods.push(curl.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+            let answer = self.ask(&self.edge, "/location/exec", token, &call(1));
+            if answer["code"] == "429" { Ok(()) } else { Err(answer.to_string()) }
+        });
+        for mut flood in floods {
+            flood.kill().unwrap();
+            flood.wait().unwrap();
+        }
     }
 
     fn until(&self, server: &str, token: &str, key: &str, wanted: &str) -> Value {

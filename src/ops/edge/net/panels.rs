@@ -16,10 +16,12 @@ use quorate_edge::{
     Ask, BEAT_NS, CertificateProblem, Change, ClientHello, EdgeFrame, LinkId, Side,
 };
 
-/// The most requests of one credential in a second.
+/// The sustained rate of one credential's requests.
 pub(crate) const REQUESTS_PER_SECOND: u32 = 50;
+/// The most requests of one credential at once, because panels that share it may poll together.
+const BURST: u32 = 250;
 /// The most calls in progress. The other half of the HTTP server's connections is for probes and status.
-const SLOTS: usize = 32;
+const SLOTS: usize = 128;
 /// A link that has missed a heartbeat carries no call, although it is closed only later.
 const SUSPECT_NS: u64 = BEAT_NS * 3 / 2;
 /// How often the link is checked while a call is forwarded over it.
@@ -112,7 +114,7 @@ impl Open {
 #[derive(Default)]
 pub(super) struct Panels {
     open: BTreeMap<LinkId, Open>,
-    /// The requests of each location's clients since `counted_from`.
+    /// The requests of each location's clients that their rate has not paid for by `counted_from`.
     counts: BTreeMap<(RecordId, RecordId), u32>,
     counted_from: Nanos,
 }
@@ -151,9 +153,11 @@ impl Panels {
             return Some(ListenerEvent::Refused(from, location, "a panel"));
         }
         let count = self.counts.entry((location, name)).or_default();
+        if *count >= BURST {
+            return self.end(link, PanelReply::Busy);
+        }
         *count += 1;
         let reply = match open.request.call.take() {
-            _ if *count > REQUESTS_PER_SECOND => PanelReply::Busy,
             None => PanelReply::Served(view.clone(), None),
             Some(PanelCall::Set(_)) if !hello.changes => {
                 served(RequestEnd::NotDone("this client may not change modules".into()))
@@ -213,8 +217,13 @@ impl Panels {
 
     pub(super) fn tick(&mut self, now: Nanos) -> Vec<ListenerEvent> {
         if now.since(self.counted_from) >= Nanos::SECOND {
+            let paid =
+                now.since(self.counted_from) / (Nanos::SECOND / u64::from(REQUESTS_PER_SECOND));
             self.counted_from = now;
-            self.counts.clear();
+            self.counts.retain(|_, count| {
+                *count = count.saturating_sub(u32::try_from(paid).unwrap_or(u32::MAX));
+                *count > 0
+            });
         }
         // The HTTP server has the deadline.
         self.open.retain(|_, open| !open.request.reply.is_closed());
@@ -289,33 +298,38 @@ mod tests {
     #[test]
     fn silent_module_yields_its_oldest_slots_down_to_an_equal_share() {
         let panels = &mut Panels::default();
+        let full = SLOTS as u64;
+        let yielded = SLOTS / 2 - 1;
         let other = send(panels, 0, Some("blind"));
-        let silent: Vec<_> = (1..32).map(|link| send(panels, link, Some("amplifier"))).collect();
-        assert!(matches!(send(panels, 32, Some("amplifier")).try_recv(), Ok(PanelReply::Busy)));
-        assert!(matches!(send(panels, 33, None).try_recv(), Ok(PanelReply::Served(_, None))));
+        let silent: Vec<_> = (1..full).map(|link| send(panels, link, Some("amplifier"))).collect();
+        assert!(matches!(send(panels, full, Some("amplifier")).try_recv(), Ok(PanelReply::Busy)));
+        assert!(matches!(send(panels, full + 1, None).try_recv(), Ok(PanelReply::Served(_, None))));
         panels.tick(Nanos(Nanos::SECOND));
-        for (link, oldest) in (34..).zip(&silent[..15]) {
+        for (link, oldest) in (full + 2..).zip(&silent[..yielded]) {
             assert!(send(panels, link, Some("lamp")).try_recv().is_err());
             let Ok(PanelReply::Served(_, Some(end))) = oldest.try_recv() else {
                 panic!("still open")
             };
             assert_eq!(end.json()["end"], "unknown");
         }
-        assert!(matches!(send(panels, 50, Some("lamp")).try_recv(), Ok(PanelReply::Busy)));
-        assert!(other.try_recv().is_err() && silent[15].try_recv().is_err());
+        assert!(matches!(send(panels, 2 * full, Some("lamp")).try_recv(), Ok(PanelReply::Busy)));
+        assert!(other.try_recv().is_err() && silent[yielded].try_recv().is_err());
     }
 
     #[test]
-    fn credential_over_its_rate_is_refused_until_the_next_second() {
+    fn credential_gets_a_burst_and_then_its_rate() {
         let mut panels = Panels::default();
         let mut ask = |now| {
             panels.tick(now);
             send(&mut panels, 1, None).try_recv().unwrap()
         };
-        for _ in 0..REQUESTS_PER_SECOND {
+        for _ in 0..BURST {
             assert!(matches!(ask(Nanos(0)), PanelReply::Served(..)));
         }
         assert!(matches!(ask(Nanos(Nanos::SECOND - 1)), PanelReply::Busy));
-        assert!(matches!(ask(Nanos(Nanos::SECOND)), PanelReply::Served(..)));
+        for _ in 0..REQUESTS_PER_SECOND {
+            assert!(matches!(ask(Nanos(Nanos::SECOND)), PanelReply::Served(..)));
+        }
+        assert!(matches!(ask(Nanos(Nanos::SECOND)), PanelReply::Busy));
     }
 }

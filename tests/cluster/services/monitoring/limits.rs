@@ -23,7 +23,7 @@ fn assert_closed(mut stream: TcpStream) {
 
 fn send_bad_requests(address: &str) {
     // More silent connections than the server keeps: the oldest goes, and a probe still gets in.
-    let mut silent: Vec<_> = (0..70).map(|_| connect(address).unwrap()).collect();
+    let mut silent: Vec<_> = (0..260).map(|_| connect(address).unwrap()).collect();
     assert_closed(silent.remove(0));
     assert_eq!(get(address, "/healthz").unwrap().0, 200);
     drop(silent);

@@ -94,7 +94,7 @@ for (const method of ["on", "off"]) {
   document.getElementById(method)?.addEventListener("click", (event) => (calls = calls.then(() => call(method, event.timeStamp))));
 }
 findServer();
-// Panels that start together must not poll together, because a server has only 64 connections.
+// Panels that start together would otherwise poll together, and wait for each other.
 setTimeout(() => setInterval(findServer, POLL_MS), Math.random() * POLL_MS);
 
 try {
