@@ -31,6 +31,15 @@ pub struct ModuleStart {
     pub lacks_code: bool,
 }
 
+/// How an edge has learnt of a reload.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reload {
+    /// It was recorded while the edge was away.
+    Missed,
+    /// It was recorded during this connection, so the operator's requests have gone to the owner.
+    Witnessed,
+}
+
 /// What the current connection has brought and carried.
 #[derive(Debug, Default)]
 struct Connection {
@@ -76,7 +85,9 @@ impl EdgeCode {
     }
 
     /// Takes a complete list of records, which the supervisor has from `next_command` on.
-    pub fn recorded(&mut self, records: &[Record], next_command: u64) {
+    /// Returns the reload that is new in them, if there is one.
+    pub fn recorded(&mut self, records: &[Record], next_command: u64) -> Option<Reload> {
+        let mut reload = None;
         for record in records {
             let Some(Body::Location(location)) = record.body() else { continue };
             self.commit = location.commit;
@@ -85,11 +96,14 @@ impl EdgeCode {
                 self.reload_id = record.reload_id();
                 self.reloaded_from = next_command;
                 self.restarted = None;
+                reload = Some(Reload::Witnessed);
             }
         }
         if !core::mem::replace(&mut self.connection.has_records, true) {
             self.restarted.get_or_insert_default();
+            reload = reload.and(Some(Reload::Missed));
         }
+        reload
     }
 
     /// Takes the latest result of checking a commit out.
@@ -207,7 +221,7 @@ mod tests {
     fn missed_or_undone_reload_restarts_once_when_the_code_is_there() {
         for reload_id in [8, 6, 0] {
             let mut code = returned();
-            code.recorded(&records("good", reload_id), 2);
+            assert_eq!(code.recorded(&records("good", reload_id), 2), Some(Reload::Missed));
             assert!(code.take_restarts().is_empty());
             code.checked_out(present("good"));
             assert_eq!(code.take_restarts(), [text::<32>("lamp")]);
@@ -221,7 +235,8 @@ mod tests {
         code.invited();
         code.checked_out(present("good"));
         for (reload_id, awaiting) in [(7, 0), (8, 1)] {
-            code.recorded(&records("good", reload_id), 2);
+            let reload = code.recorded(&records("good", reload_id), 2);
+            assert_eq!(reload, (awaiting > 0).then_some(Reload::Witnessed));
             assert!(code.take_restarts().is_empty());
             let report = code.take_report(Nanos(u64::from(reload_id) * REPORT_NS), None).unwrap();
             assert_eq!(report.awaiting_reload, awaiting);

@@ -64,7 +64,7 @@ pub use cluster_locations::{
     ClusterLocations, FORMER_NS, LiveStatus, LocationRequest, LocationsOutput,
 };
 pub use cluster_side::{ClusterInput, ClusterOutput, ClusterRecord, ClusterRules, ClusterSide};
-pub use code::{EdgeCode, ModuleStart};
+pub use code::{EdgeCode, ModuleStart, Reload};
 pub use copier::Copier;
 pub use guard::{Admission, Guard, Refusal};
 pub use guard_wire::{

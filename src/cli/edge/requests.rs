@@ -371,6 +371,7 @@ fn tell(ends: &[(String, ClientEnd)], as_json: bool) -> u8 {
 pub(crate) fn print_modules(out: &mut dyn Write, modules: &[Value]) -> io::Result<()> {
     for ModuleReport { module, how } in modules.iter().map(view::<ModuleReport<ProcessStatus>>) {
         let is_unmanaged = how.as_ref().is_some_and(|how| how.unmanaged_code);
+        let is_edited = how.as_ref().is_some_and(|how| how.edited);
         let commit = how.as_ref().and_then(|how| how.commit.clone());
         let unknown = || ModuleStatus { state: "state unknown".into(), ..ModuleStatus::default() };
         let how = how.map_or_else(unknown, |how| how.module);
@@ -379,6 +380,9 @@ pub(crate) fn print_modules(out: &mut dyn Write, modules: &[Value]) -> io::Resul
             parts.push(format!("for {} s, restarts {}", ms / 1000, how.restarts));
         }
         parts.extend(commit.map(|commit| format!("commit {commit}")));
+        if is_edited {
+            parts.push("with files changed by `reload --file`".into());
+        }
         if is_unmanaged {
             parts.push("unmanaged code (started without `repository`)".into());
         }

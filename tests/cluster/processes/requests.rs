@@ -314,6 +314,48 @@ fn edge_reports_its_code_and_catches_up_on_a_missed_reload() {
     });
 }
 
+#[test]
+fn edit_is_shown_until_a_reset_that_the_edge_has_not_carried_out_withdraws_it() {
+    let mut site = site();
+    let lead = site.leader();
+    let folder = site.group.path().to_owned();
+    let code = folder.join("code");
+    git(&code, &["init", "--quiet"]);
+    git(&code, &["add", "version"]);
+    git(&code, &["commit", "--quiet", "-m", "first"]);
+    let commit = git(&code, &["rev-parse", "HEAD"]);
+    let drivers = folder.join("drivers.toml");
+    let files = format!("[rules]\nfiles = '{}'", code.display());
+    fs::write(&drivers, fs::read_to_string(&drivers).unwrap().replace("[rules]", &files)).unwrap();
+    let reset = ["reset", "london", &commit, "--reload", "--within-ms=60000", "--defer"];
+    site.done(lead, &reset);
+    let edit = folder.join("version");
+    fs::write(&edit, "edit").unwrap();
+    let runs = |site: &mut Site, version: &str| {
+        wait_until(site, version, |status| {
+            let how = &status[1]["how"];
+            how["line"] == format!("begins as {version} at") && how["edited"] == (version == "edit")
+        });
+    };
+    for is_away in [true, false] {
+        site.done(lead, &["reload", "rules", "--file", edit.to_str().unwrap()]);
+        runs(&mut site, "edit");
+        if is_away {
+            site.cut(true);
+            site.until("the edge is away", |shown| shown["edge"]["connected"] == false);
+            site.done(lead, &reset);
+            site.cut(false);
+        } else {
+            site.done(lead, &["take-over", "london", "--wait=40"]);
+            runs(&mut site, "first");
+            site.done(lead, &reset);
+            site.done(lead, &["restore", "london", "--wait=40"]);
+        }
+        site.until("the edge has it", edge_has);
+        runs(&mut site, "first");
+    }
+}
+
 /// Somebody who listens to a module.
 struct Listener(Child, Receiver<String>);
 

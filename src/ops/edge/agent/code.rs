@@ -1,9 +1,9 @@
 //! Restarts the modules that have missed a reload, and sends the leader the edge's reports.
 
-use super::EdgeAgent;
 use super::log::LogFetcher;
-use crate::edge::supervisor::SupervisorCommand;
-use quorate_base::frame::locations::RecordId;
+use super::{EdgeAgent, MODULES_FOLDER};
+use crate::edge::supervisor::{SupervisorCommand, withdraw_edits};
+use quorate_base::frame::locations::{Body, RecordId};
 use quorate_base::types::Nanos;
 use quorate_edge::{Act, EdgeFrame, Task};
 
@@ -11,6 +11,22 @@ use quorate_edge::{Act, EdgeFrame, Task};
 const UNANSWERED: u64 = 0;
 
 impl EdgeAgent<'_> {
+    /// Keeps modules from starting until the recorded commit's files have been restored.
+    pub(super) fn withdraw_edits(&mut self) {
+        let folder = self.options.data_dir.join(MODULES_FOLDER);
+        for record in self.records.known() {
+            let Some(Body::Location(location)) = record.body() else { continue };
+            match withdraw_edits(&folder, location.commit.as_str()) {
+                Ok(false) => {}
+                Ok(true) => (self.tell)("undoing `reload --file`, because the code was reloaded"),
+                Err(error) => (self.tell)(&format!(
+                    "cannot undo `reload --file` in {}: {error}",
+                    folder.display()
+                )),
+            }
+        }
+    }
+
     pub(super) fn follow_code(&mut self, now: Nanos) {
         if let Some(supervisor) = &self.supervisor
             && self.driven.1.is_some()

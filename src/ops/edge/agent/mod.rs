@@ -50,8 +50,8 @@ use quorate_base::link::Wake;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_edge::{
-    Agent, AgentOutput, EdgeCode, EdgeFrame, EdgeHello, End, Ledger, Request, Response, SILENCE_NS,
-    Task, TaskReport, Token, next_life,
+    Agent, AgentOutput, EdgeCode, EdgeFrame, EdgeHello, End, Ledger, Reload, Request, Response,
+    SILENCE_NS, Task, TaskReport, Token, next_life,
 };
 use quorate_host::names::{Endpoint, Family, MemberAddresses};
 use quorate_host::security::certificates::Trust;
@@ -591,7 +591,11 @@ impl EdgeAgent<'_> {
                 (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
             }
         }
-        self.code.recorded(self.records.known(), self.driven.0 + 1);
+        let reload = self.code.recorded(self.records.known(), self.driven.0 + 1);
+        // A `reset` undoes edits only on the side that gets its request, which is the owner.
+        if reload.is_some_and(|reload| reload == Reload::Missed || self.driven.1.is_none()) {
+            self.withdraw_edits();
+        }
         self.drive_anew();
     }
 

@@ -91,6 +91,8 @@ pub struct ProcessStatus {
     pub unmanaged_code: bool,
     /// The commit, while the process runs from a checkout.
     pub commit: Option<String>,
+    /// The process was started after `reload --file` had changed that checkout.
+    pub edited: bool,
 }
 
 /// A supervisor's reply to an output request.

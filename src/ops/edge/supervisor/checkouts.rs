@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::drivers::DriversError;
+use super::edits;
 use super::message::{Answer, CheckoutResults, SupervisorEvent};
 use super::process::SupervisorOptions;
-use super::repository::{GitError, Repository, Watcher, checkout_path};
+use super::repository::{GitError, Repository, Watcher, checkout_path, is_complete};
 use quorate_base::link::Wake;
 use quorate_edge::{Act, Checkout, CheckoutState, Commit};
 
@@ -126,7 +127,11 @@ impl Watcher for Worker {
 
 impl Worker {
     fn exists(&self, commit: &str) -> bool {
-        checkout_path(&self.options.folder, commit).is_ok_and(|path| path.exists())
+        checkout_path(&self.options.folder, commit).is_ok_and(|path| is_complete(&path))
+    }
+
+    fn has_withdrawn_edits(&self, commit: &str) -> bool {
+        checkout_path(&self.options.folder, commit).is_ok_and(|path| edits::are_withdrawn(&path))
     }
 
     fn result(&self, commit: &str, error: &str) -> Checkout {
@@ -171,7 +176,10 @@ impl Worker {
                 // The new checkout must not be pruned before the caller has recorded its commit.
                 retry_at = Instant::now() + RETRY;
             }
-            if commits != prepared || Instant::now() >= retry_at {
+            if commits != prepared
+                || commits.values().any(|commit| self.has_withdrawn_edits(commit))
+                || Instant::now() >= retry_at
+            {
                 // The checkout of a commit that is no longer recorded is about to be deleted.
                 self.report(self.results_for(&commits));
                 self.is_preparing.set(true);

@@ -65,6 +65,11 @@ pub(super) fn take_part(folder: &Path, part: &str) -> Result<(), UploadError> {
     Ok(())
 }
 
+/// The valid names in a list for [`replace_files`].
+pub(super) fn file_names(list: &str) -> impl Iterator<Item = &str> {
+    list.split(' ').step_by(3).filter(|name| is_file_name(name))
+}
+
 /// Verifies the staged files in the list `NAME LENGTH CHECKSUM …`, and renames them into place.
 pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), UploadError> {
     let words: Vec<_> = list.split(' ').collect();

@@ -7,12 +7,13 @@ use std::process::ExitStatus;
 
 use super::calls::Caller;
 use super::drivers::{Capability, Driver};
+use super::edits;
 use super::line::ProtocolLine;
 use super::message::{Answer, DesiredState, LastStart, ModuleSpec, SupervisorEvent};
 use super::module::{ModuleEnvironment, Requester, Running, StartError, prepared};
 use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
-use super::repository::{PATCHED, checkout_path};
+use super::repository::{PATCHED, checkout_path, is_complete};
 use super::requests::UPDATE_NS;
 use super::schedule::Schedule;
 use super::states::Publisher;
@@ -62,6 +63,8 @@ pub(super) struct Module {
     /// Keeps the checkout from which it was started from being deleted.
     checkout: Option<File>,
     pub(super) last_start: Option<LastStart>,
+    /// Its last process was started from a checkout that `reload --file` had changed.
+    was_edited: bool,
 }
 
 pub(super) enum Process {
@@ -89,9 +92,14 @@ impl Module {
         }
         // A patch that nobody holds is from an earlier failover.
         let is_stale = |lock: &File| path.join(PATCHED).exists() && lock.try_lock().is_ok();
-        let lock =
-            File::open(&path).ok().filter(|lock| !is_stale(lock) && lock.try_lock_shared().is_ok());
+        let lock = File::open(&path)
+            .ok()
+            .filter(|lock| is_complete(&path) && !is_stale(lock) && lock.try_lock_shared().is_ok());
         Ok((moved, Some(lock.ok_or_else(|| StartError::NoCode(commit.into()))?)))
+    }
+
+    pub(super) fn runs_edits(&self) -> bool {
+        self.was_edited && matches!(self.process, Process::Runs(..))
     }
 
     fn awaits_code(&self) -> bool {
@@ -114,6 +122,7 @@ impl Module {
             update_by: None,
             checkout: None,
             last_start: None,
+            was_edited: false,
         }
     }
 }
@@ -258,7 +267,7 @@ impl LocationState {
     fn start_with_new_code(&mut self, now: Nanos, common: &SharedState) {
         let is_there = || {
             checkout_path(&common.options.folder, &self.schedule.want.commit)
-                .is_ok_and(|path| path.exists() && !path.join(PATCHED).exists())
+                .is_ok_and(|path| is_complete(&path) && !path.join(PATCHED).exists())
         };
         if self.modules.values().any(Module::awaits_code) && is_there() {
             for (id, module) in &mut self.modules {
@@ -316,6 +325,8 @@ impl LocationState {
             lacks_code: matches!(found, Err(StartError::NoCode(_))),
         });
         let (driver, checkout) = found?;
+        let path = checkout_path(&common.options.folder, &self.schedule.want.commit);
+        module.was_edited = checkout.is_some() && path.is_ok_and(|path| edits::exist(&path));
         module.checkout = checkout;
         let running = around(&self.schedule, common, |around| {
             Running::start(&driver, &module.order, around)

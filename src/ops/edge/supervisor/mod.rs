@@ -4,6 +4,7 @@
 mod calls;
 mod checkouts;
 mod drivers;
+mod edits;
 mod embedded;
 mod files;
 mod guards;
@@ -42,6 +43,7 @@ pub(crate) use self::message::{
     called, response, want,
 };
 pub use self::process::{SupervisorOptions, run_crew};
+pub(crate) use self::repository::withdraw_edits;
 pub use self::runner::{SupervisorRunner, open_supervisor};
 pub(crate) use self::states::ModuleStates;
 use self::states::StateCell;

@@ -15,6 +15,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::drivers::{Drivers, DriversError};
+use super::edits;
 use super::output_buffer::cut;
 use super::process::SupervisorOptions;
 use quorate_io::net::peer::Peer;
@@ -66,6 +67,16 @@ pub(super) fn checkout_path(folder: &Path, commit: &str) -> Result<PathBuf, GitE
         return Err(GitError::Name(commit.into()));
     }
     Ok(std::path::absolute(folder)?.join(FOLDER).join(commit.replace('/', "+")))
+}
+
+/// Whether modules can start from this checkout.
+pub(super) fn is_complete(checkout: &Path) -> bool {
+    checkout.exists() && !edits::are_withdrawn(checkout)
+}
+
+/// Has the next [`Repository::prepare`] of a commit undo `reload --file`. Returns whether there is anything to undo.
+pub(crate) fn withdraw_edits(folder: &Path, commit: &str) -> io::Result<bool> {
+    checkout_path(folder, commit).map_or(Ok(false), |path| edits::withdraw(&path))
 }
 
 /// Follows a running Git command.
@@ -128,21 +139,25 @@ impl<'a> Repository<'a> {
         };
         let path = checkout_path(&self.folder, &commit)?;
         if path.exists() {
-            // This undoes `reload --file`.
-            self.write_files(&commit, &path)?;
+            // An edit of an older release is not listed, so the files are written in any case.
+            edits::withdraw(&path)?;
+            edits::undo(&path, || self.write_files(&commit, &path))?;
         }
         self.prepare(&commit)?;
         self.move_clone(["reset", "--hard"], &commit);
         Ok(commit)
     }
 
-    /// Creates the checkout of a commit, unless it exists.
+    /// Creates the checkout of a commit, unless it exists, and undoes the edits that were withdrawn.
     pub(super) fn prepare(&self, name: &str) -> Result<(), GitError> {
         let path = checkout_path(&self.folder, name)?;
-        if path.exists() {
+        if is_complete(&path) {
             return Ok(());
         }
         let commit = self.find(name)?;
+        if path.exists() {
+            return edits::undo(&path, || self.write_files(&commit, &path));
+        }
         let new = self.clear_scratch()?;
         fs::create_dir(&new)?;
         self.write_files(&commit, &new)?;
@@ -353,7 +368,7 @@ impl<'a> Repository<'a> {
     }
 }
 
-fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use super::drivers::Capability;
-use super::files::{replace_files, take_part};
+use super::edits;
+use super::files::{file_names, replace_files, take_part};
 use super::location::{LocationState, Module, Process};
 use super::message::Answer;
 use super::module::Requester;
@@ -106,6 +107,7 @@ impl LocationState {
                 says: cut(&module.says, WORD_BYTES_MAX),
             },
             commit: module.last_start.as_ref().and_then(|start| start.running.clone()),
+            edited: module.runs_edits(),
             unmanaged_code: has_commit
                 && matches!(&module.process, Process::Runs(_, it) if it.repository.is_none()),
         });
@@ -136,13 +138,16 @@ impl LocationState {
             Ok(found) => found,
             Err(refusal) => return Some(refusal),
         };
-        // The mark comes first, so that a crash leaves no patch for a later failover.
+        // The marks come first, so that a crash leaves no patch that is unknown.
         if let Ok(checkout) = checkout_path(&common.options.folder, &want.commit)
-            && want.is_on_node
             && folder.starts_with(&checkout)
         {
-            self.patched = lock;
-            if let Err(why) = std::fs::write(checkout.join(PATCHED), "") {
+            let mut marked = edits::record(&checkout, &folder, file_names(files));
+            if want.is_on_node {
+                self.patched = lock;
+                marked = marked.and_then(|()| std::fs::write(checkout.join(PATCHED), ""));
+            }
+            if let Err(why) = marked {
                 return Some(Answer::Failed(format!("cannot mark the checkout as changed: {why}")));
             }
         }
