@@ -78,7 +78,7 @@ pub use negotiation::{Hello, LeaderReport, Rule, Situation, Verdict};
 pub use profile::{Assignment, Profile};
 pub use readiness::RESTORE_WAIT_NS;
 pub use reception::{Refused, Route, Routing, Step};
-pub use report::{CertificateProblem, Checkout, CheckoutState, Commit, EdgeReport};
+pub use report::{CertificateProblem, Checkout, CheckoutState, Commit, EdgeReport, ModuleCounts};
 pub use site::{Site, SiteInput, SiteOutput, SiteRecord};
 pub use snapshot_wire::SnapshotMessage;
 pub use supervisor::{Job, ModuleState, Supervisor, SupervisorOutput, Terms};

@@ -79,6 +79,15 @@ pub(super) fn error_line(text: &str) -> String {
     line
 }
 
+/// The modules of a location that need an operator's attention. An edge sends this from feature level 9.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ModuleCounts {
+    /// The modules that keep exiting, failing their checks or failing to start.
+    pub failing: u16,
+    /// The modules that run from a checkout that `reload --file` has changed.
+    pub edited: u16,
+}
+
 /// An edge's report. The leader invites it from feature level 8.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct EdgeReport {

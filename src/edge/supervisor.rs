@@ -22,6 +22,8 @@ const UP_NS: u64 = Nanos::SECOND;
 const RESTART_NS: (u64, u64) = (Nanos::SECOND, 60 * Nanos::SECOND);
 /// A module that has run this long resets its restart delay.
 const STEADY_NS: u64 = 60 * Nanos::SECOND;
+/// A module keeps failing if it has failed this often without a steady run.
+const FAILING_MIN: u32 = 3;
 /// The cap on the failure count. The restart delay has reached its maximum by then.
 const FAILURES_MAX: u32 = 16;
 const _: () = assert!(RESTART_NS.0 << FAILURES_MAX > RESTART_NS.1);
@@ -258,6 +260,20 @@ impl Supervisor {
             State::Ends(_) => ModuleState::Ends,
             State::Rests => ModuleState::Waits(module.from.since(now)),
         })
+    }
+
+    /// The number of modules that should run, but keep failing.
+    #[must_use]
+    pub fn failing(&self, now: Nanos) -> usize {
+        let is_failing = |module: &&Module| {
+            let is_steady =
+                matches!(module.state, State::Runs { since, .. } if now.since(since) >= STEADY_NS);
+            self.token.is_some()
+                && module.job.is_some()
+                && module.failures >= FAILING_MIN
+                && !is_steady
+        };
+        self.modules.values().filter(is_failing).count()
     }
 
     /// When [`Supervisor::tick`] has something to do.
@@ -507,6 +523,21 @@ mod tests {
             "somebody has put it right"
         );
         assert_eq!(supervisor.state(now, &bad), Some(ModuleState::Starts));
+    }
+
+    #[test]
+    fn module_keeps_failing_from_its_third_exit_until_it_has_run_steadily() {
+        let mut supervisor = running(&[job("lamp", 1), job("screen", 1)]);
+        let mut now = Nanos(10 * SECOND);
+        for failing in [0, 0, 1] {
+            supervisor.ended(now, &id("lamp"));
+            now = now.plus(5 * SECOND);
+            supervisor.tick(now);
+            assert_eq!(supervisor.failing(now), failing);
+        }
+        assert_eq!(supervisor.failing(now.plus(STEADY_NS)), 0);
+        supervisor.hurry(now);
+        assert_eq!(supervisor.failing(now), 0);
     }
 
     #[test]

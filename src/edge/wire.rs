@@ -12,7 +12,7 @@ use super::log_wire::{LOG_FRAME_BYTES_MAX, LogFrame, LogPiece, LogWant, WantFram
 use super::message::HandoffMessage;
 use super::negotiation::{Hello, LeaderReport};
 use super::profile::{Assignment, Profile};
-use super::report::EdgeReport;
+use super::report::{EdgeReport, ModuleCounts};
 use super::snapshot_wire::SnapshotMessage;
 use super::task::{
     EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskFrame, TaskReport, answer_flags, append_answer,
@@ -57,6 +57,7 @@ const LOG: u8 = 20;
 const SNAPSHOT: u8 = 21;
 const INVITE: u8 = 22;
 const REPORT: u8 = 23;
+const COUNTS: u8 = 24;
 
 /// The header of every frame. Most frame types consist of nothing else. In a record frame, the
 /// record follows as it is encoded in its log entry.
@@ -168,6 +169,10 @@ pub enum EdgeFrame {
     Invite,
     /// From the edge: the state of its code and of its copy.
     Report(Box<EdgeReport>),
+    /// From the node: the edge may send its counts on this connection.
+    InviteCounts,
+    /// From the edge: the state of its modules.
+    Counts(ModuleCounts),
 }
 
 /// An invalid frame. Holds the name of the bad field.
@@ -268,6 +273,10 @@ impl EdgeFrame {
             }
             Self::Log(piece) => (LOG, piece.begins.into(), piece.from.0),
             Self::Invite => (INVITE, 0, 0),
+            Self::InviteCounts => (INVITE, 1, 0),
+            Self::Counts(ModuleCounts { failing, edited }) => {
+                (COUNTS, 0, u64::from(*edited) << 16 | u64::from(*failing))
+            }
             Self::Report(report) => {
                 let (facts, copied) = report.facts();
                 (REPORT, facts, copied)
@@ -388,7 +397,11 @@ impl EdgeFrame {
         let epoch = Epoch(number);
         let frame = match head.kind {
             WELCOME => Self::Welcome(number),
+            INVITE if facts == 1 => Self::InviteCounts,
             INVITE => Self::Invite,
+            COUNTS => {
+                Self::Counts(ModuleCounts { failing: number as u16, edited: (number >> 16) as u16 })
+            }
             TURNED if facts == 1 => Self::Turned(Rejected::Refused),
             TURNED => Self::Turned(Rejected::Elsewhere),
             BEAT => Self::Word(HandoffMessage::Beat(number)),
@@ -521,6 +534,8 @@ mod tests {
         all.extend(of_clients());
         all.extend(of_the_log());
         all.extend(of_reports());
+        all.push(EdgeFrame::InviteCounts);
+        all.push(EdgeFrame::Counts(ModuleCounts { failing: 300, edited: 2 }));
         all
     }
 
@@ -634,6 +649,6 @@ mod tests {
                 rest = &rest[read.1..];
             }
         }
-        assert!(kinds.into_iter().eq(EDGE_HELLO..=REPORT), "each kind has one");
+        assert!(kinds.into_iter().eq(EDGE_HELLO..=COUNTS), "each kind has one");
     }
 }

@@ -560,6 +560,20 @@ tests:
             exp_annotations:
               summary: "a cannot check out the code of a location. Run quorate doctor there."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratelocationcodemissing"
+  - name: ModulesFailing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_location_modules_failing{job="quorate",instance="a",location="london"}', values: 0x30 2x240}
+      - {series: 'quorate_location_modules_failing{job="quorate",instance="a",location="paris"}', values: 0x30 1x5 0x235}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: QuorateModulesFailing}
+      - eval_time: 8m
+        alertname: QuorateModulesFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, location: london}
+            exp_annotations:
+              summary: "Modules keep failing. Run quorate location status london"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratemodulesfailing"
   - name: EdgeCodeOutdated
     interval: 10s
     input_series:

@@ -312,6 +312,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot check out the code of a location. Run quorate doctor there."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelocationcodemissing"
+      - alert: QuorateModulesFailing
+        expr: max by (job, location) (quorate_location_modules_failing unless on (job, instance) up == 0) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Modules keep failing. Run quorate location status {{ $labels.location }}"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratemodulesfailing"
       - alert: QuorateEdgeCodeOutdated
         expr: max by (job, location) (quorate_edge_code_outdated unless on (job, instance) up == 0) == 1
         for: 2m

@@ -154,6 +154,8 @@ capabilities! {
 
     /// The kill switch reads a venue's answers by the FIX standard, also on a connection from before the upgrade.
     StandardAnswers = 9, "fix-protocol.md#the-kill-switch";
+    /// An edge's counts of the modules that keep failing or run edited files.
+    ModuleCounts = 9;
 }
 
 impl Capability {

@@ -433,7 +433,11 @@ fn find(caller: &LocationCaller, kind: &str, id: &str) -> Result<Value, Location
             found["openings"] = json!(openings(&view(&window), Timestamp::now()));
         }
         found["edge"] = edge;
-        found["edge_code"] = json!(caller.edge(id).ok().flatten().and_then(|edge| edge.code));
+        let reported = caller.edge(id);
+        // Without a leader, a second request would only double the wait.
+        let failing = reported.is_ok().then(|| caller.failing_modules(id).ok().flatten());
+        found["edge_code"] = json!(reported.ok().flatten().and_then(|edge| edge.code));
+        found["failing"] = json!(failing.flatten());
         found["refusals"] = refusals;
         found["next_secret"] =
             read_or_default::<RecordKeys>(&caller.find("secret", id)?).verifier.into();
@@ -506,7 +510,8 @@ fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
             Value::Object(_) if key == "in_charge" => charge_text(value),
             Value::Object(_) if key == "edge" => edge_text(&view(value)),
             Value::Object(_) if key == "edge_code" => code_text(view(value)),
-            Value::Null if key == "edge_code" => "unknown".into(),
+            Value::Null if key == "edge_code" || key == "failing" => "unknown".into(),
+            Value::Number(count) if key == "failing" => format!("{count} of its modules"),
             Value::Object(_) if key == "clients" => clients_text(&view(value)),
             Value::Object(counts) if key == "refusals" => {
                 let counts: Vec<_> =
@@ -547,6 +552,9 @@ fn code_text(code: ReportedCode) -> String {
     }];
     if !code.running.is_empty() {
         parts.push(format!("runs {}", code.running.join(", ")));
+    }
+    if let Some(edited @ 1..) = code.edited {
+        parts.push(format!("modules with files changed by `reload --file`: {edited}"));
     }
     parts.extend(code.problem);
     parts.join("; ")

@@ -489,6 +489,9 @@ catalogue! {
     1381 EDGE_MAY_NOT_READ_RUNS Warning
         "The leader packs commands into runs, and a connected edge runs an older release. It stops copying the log at the first run that it cannot read."
         "Upgrade the edge.",
+    1382 MODULES_FAILING Warning
+        "A module on the leader or on an edge has failed three times in a row, without running for a minute in between."
+        "Run `quorate location status` for its last exit status and output.",
     1420 SPLIT_BRAIN Error
         "Two generations each have a leader and accept commands. An older release on one side can cause this. The node is not ready. Repeated every minute."
         "Find out which side has the real data, and run `quorate stop --cluster` on the other.",

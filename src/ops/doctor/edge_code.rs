@@ -1,29 +1,46 @@
-//! Checks what the edges have reported to the leader about their code.
+//! Checks what the edges have reported to the leader about their code, and that no module keeps failing.
 
 use super::report::Check;
 use crate::admin::channel::AdminChannel;
-use crate::admin::protocol::edges::{Edge, Edges};
+use crate::admin::protocol::edges::{Edge, Edges, failing_text};
 use crate::admin::protocol::views::read_or_default;
 use crate::admin::protocol::{Request, Route};
 use quorate_host::config::Settings;
 
 const NAME: &str = "edge code";
+const MODULES: &str = "modules";
 const FETCH: &str = "remove that cause on the edge's host; the edge tries again every 10 seconds";
 const RELOAD: &str = "run `quorate location reset LOCATION HEAD --reload`";
 const CONNECT: &str = "check that the edge runs, and read its output";
 
-/// Checks the code of each location that has had an edge, and then the certificates.
+/// Checks the code of each location that has had an edge, then the certificates, and then the modules.
 pub(super) fn checks(settings: &Settings) -> Vec<Check> {
-    if settings.edge.listen.is_none() {
+    let serves_edges = settings.edge.listen.is_some();
+    if !serves_edges && settings.edge.drivers.is_none() {
         return Vec::new();
     }
+    let mut checks = Vec::new();
     match settings.node.admin_socket.ask(&Request::Edges(None), Route::Leader) {
         Ok(Ok(answer)) => {
             let all: Edges = read_or_default(&answer);
-            all.edges.iter().map(judge).chain(super::edge_certificates::checks(&all)).collect()
+            if serves_edges {
+                checks.extend(all.edges.iter().map(judge));
+                checks.extend(super::edge_certificates::checks(&all));
+            }
+            for (location, &count) in all.failing_modules.iter().filter(|(_, count)| **count > 0) {
+                let command = format!("quorate location status {location}");
+                let fix =
+                    format!("run `{}` for their last exit status and output", command.trim_end());
+                checks.push(Check::finding(MODULES, failing_text(location, count), fix));
+            }
         }
-        _ => vec![Check::unknown(NAME, "the leader does not answer, or runs an older release")],
+        _ if serves_edges => {
+            checks
+                .push(Check::unknown(NAME, "the leader does not answer, or runs an older release"));
+        }
+        _ => {}
     }
+    checks
 }
 
 fn judge(edge: &Edge) -> Check {
@@ -51,6 +68,11 @@ fn judge(edge: &Edge) -> Check {
                 NAME,
                 about(&format!("modules run {commit}, which is not the recorded commit")),
                 format!("unless you have staged a release, {RELOAD}"),
+            ),
+            None if code.edited > Some(0) => Check::note(
+                NAME,
+                about("modules run files that `reload --file` has changed"),
+                format!("commit the change, or to undo it, {RELOAD}"),
             ),
             None => Check::good(NAME, about("no code is missing, and no reload is pending")),
         },

@@ -3,6 +3,7 @@
 //! The control thread takes one job per duty cycle, after its elections, and never waits for the HTTP thread.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -61,6 +62,8 @@ pub struct Sample {
     pub locations: Vec<Assigned>,
     /// Empty unless this node leads.
     pub edges: Vec<Edge>,
+    /// The number of modules that keep failing, by location.
+    pub failing_modules: BTreeMap<String, u16>,
     pub fix_sessions: Arc<[Row]>,
     /// For each dialled session, whether it is unreconciled.
     pub fix_unreconciled: Arc<[(IdentityName, bool)]>,

@@ -415,6 +415,12 @@ fn locations(page: &mut Page, sample: &Sample) {
     .value(sample.status.missing_code.len());
     page.metric("location_incidents", "The sum of all locations' incidents.")
         .value(all.iter().map(|location| u64::from(location.incidents)).sum::<u64>());
+    let failing = sample.failing_modules.iter();
+    page.metric(
+        "location_modules_failing",
+        "On the leader: the modules that keep failing, on either side.",
+    )
+    .by("location", failing.map(|(location, count)| (location.as_str(), u64::from(*count))));
     let mut by_location = |name, help, value: fn(&Edge) -> Option<u64>| {
         let series =
             sample.edges.iter().filter_map(|edge| Some((edge.location.as_str(), value(edge)?)));

@@ -65,6 +65,7 @@ fn served() -> String {
         members: serde_json::from_value(members).unwrap(),
         locations: Vec::new(),
         edges: serde_json::from_value(json!([{ "copy_lag_bytes": 0, "code": {} }])).unwrap(),
+        failing_modules: [("london".to_owned(), 0)].into(),
         fix_unreconciled: [("alice".parse().unwrap(), true)].into(),
         fix_sessions: [Row::new("alice".parse().unwrap())].into(),
         margins: [Measured {

@@ -431,6 +431,7 @@ events! {
          commands into runs. An edge before 0.1.2 stops copying the log at the first run, and one of \
          0.1.2 at the first run of several sessions; upgrade the edge";
     module_report(; text: &str) => MODULE_REPORT "{text}";
+    modules_failing(location: &str, modules: u32; text: &str) => MODULES_FAILING "{text}";
     module_warning(; text: &str) => MODULE_REPORT as Warning "{text}";
 }
 

@@ -340,6 +340,7 @@ fn edit_is_shown_until_a_reset_that_the_edge_has_not_carried_out_withdraws_it() 
     for is_away in [true, false] {
         site.done(lead, &["reload", "rules", "--file", edit.to_str().unwrap()]);
         runs(&mut site, "edit");
+        site.until("the edge reports it", |shown| shown["edge_code"]["edited"] == 1);
         if is_away {
             site.cut(true);
             site.until("the edge is away", |shown| shown["edge"]["connected"] == false);
@@ -354,6 +355,28 @@ fn edit_is_shown_until_a_reset_that_the_edge_has_not_carried_out_withdraws_it() 
         site.until("the edge has it", edge_has);
         runs(&mut site, "first");
     }
+}
+
+#[test]
+fn module_that_keeps_failing_is_reported_from_either_side() {
+    let mut site = site();
+    let lead = site.leader();
+    site.until("no module fails", |shown| shown["failing"] == 0);
+    site.done(lead, &["module", "edit", "rules", "--driver", "absent"]);
+    let drivers =
+        format!("--set=edge.drivers={}", site.group.path().join("drivers.toml").display());
+    site.until("it fails on the edge", |shown| shown["failing"] == 1);
+    site.group.wait_for_event(lead, "Q-1382");
+    let report = out(&site.group.run(lead, "doctor", &[&drivers, "--timeout-ms=100"]));
+    assert!(report.contains("that keep failing: 1"), "{report}");
+
+    site.done(lead, &["take-over", "london", "--wait=40"]);
+    site.kill_edge();
+    site.until("it fails on the leader", |shown| {
+        shown["edge"]["connected"] == false && shown["failing"] == 1
+    });
+    site.done(lead, &["module", "edit", "rules", "--driver", "rules"]);
+    site.until("it is repaired", |shown| shown["failing"] == 0);
 }
 
 /// Somebody who listens to a module.

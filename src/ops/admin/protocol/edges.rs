@@ -1,5 +1,6 @@
 //! The answer to the admin command `edges`: what the leader knows about each location's edge.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,18 @@ pub struct Edges {
     pub edges: Vec<Edge>,
     /// The edges and location clients that have rejected the leader's certificate in the last 10 seconds.
     pub distrusted_by: Vec<IpAddr>,
+    /// The number of modules that keep failing, on the edge or on the leader, for each location that
+    /// has reported it. The empty ID stands for the systems without a location.
+    pub failing_modules: BTreeMap<String, u16>,
+}
+
+/// Describes an element of [`Edges::failing_modules`].
+pub(crate) fn failing_text(location: &str, failing: u16) -> String {
+    if location.is_empty() {
+        format!("modules without a location that keep failing: {failing}")
+    } else {
+        format!("modules of location {location:?} that keep failing: {failing}")
+    }
 }
 
 /// The edge of one location.
@@ -51,6 +64,8 @@ pub struct ReportedCode {
     pub without_code: u16,
     /// The number of modules that were started before the last reload.
     pub awaiting_reload: u16,
+    /// The number of modules that run files from `reload --file`. `None` if the edge does not report it.
+    pub edited: Option<u16>,
     /// What needs an operator's attention, if it lasts.
     pub problem: Option<String>,
 }

@@ -170,6 +170,7 @@ impl EdgeAgent<'_> {
                 | ListenerEvent::Copied(..)
                 | ListenerEvent::Ledger(..)
                 | ListenerEvent::Report(..)
+                | ListenerEvent::Counts(..)
                 | ListenerEvent::Broken(_) => {}
             }
         }

@@ -5,10 +5,34 @@ use super::{EdgeAgent, MODULES_FOLDER};
 use crate::edge::supervisor::{SupervisorCommand, withdraw_edits};
 use quorate_base::frame::locations::{Body, RecordId};
 use quorate_base::types::Nanos;
-use quorate_edge::{Act, EdgeFrame, Task};
+use quorate_edge::{Act, EdgeFrame, ModuleCounts, Task};
 
 /// No task of the leader or of a client has this number, so its result is dropped.
 const UNANSWERED: u64 = 0;
+
+/// The counts of the edge's modules, and what the leader knows of them.
+#[derive(Default)]
+pub(super) struct CountsReport {
+    pub(super) current: ModuleCounts,
+    is_invited: bool,
+    sent: Option<ModuleCounts>,
+}
+
+impl CountsReport {
+    pub(super) const fn connected(&mut self) {
+        self.is_invited = false;
+        self.sent = None;
+    }
+
+    pub(super) const fn invited(&mut self) {
+        self.is_invited = true;
+    }
+
+    fn take_due(&mut self) -> Option<ModuleCounts> {
+        let is_due = self.is_invited && self.sent.replace(self.current) != Some(self.current);
+        is_due.then_some(self.current)
+    }
+}
 
 impl EdgeAgent<'_> {
     /// Keeps modules from starting until the recorded commit's files have been restored.
@@ -46,6 +70,12 @@ impl EdgeAgent<'_> {
             && let Some(report) =
                 self.code.take_report(now, self.log.as_ref().map(LogFetcher::position))
             && let Err(error) = line.say(&EdgeFrame::Report(Box::new(report)))
+        {
+            self.lost(now, &error);
+        }
+        if let Some((_, line)) = &mut self.link
+            && let Some(counts) = self.counts.take_due()
+            && let Err(error) = line.say(&EdgeFrame::Counts(counts))
         {
             self.lost(now, &error);
         }

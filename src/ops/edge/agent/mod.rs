@@ -26,6 +26,7 @@ use mio::{Events, Poll, Token as PollToken, Waker};
 
 use self::calls::{CalledBy, EdgeCalls};
 use self::clients::Clients;
+use self::code::CountsReport;
 use self::dial_report::DialReport;
 use self::ledger::read_ledger;
 use self::log::LogFetcher;
@@ -50,8 +51,8 @@ use quorate_base::link::Wake;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_edge::{
-    Agent, AgentOutput, EdgeCode, EdgeFrame, EdgeHello, End, Ledger, Reload, Request, Response,
-    SILENCE_NS, Task, TaskReport, Token, next_life,
+    Agent, AgentOutput, EdgeCode, EdgeFrame, EdgeHello, End, Ledger, ModuleCounts, Reload, Request,
+    Response, SILENCE_NS, Task, TaskReport, Token, next_life,
 };
 use quorate_host::names::{Endpoint, Family, MemberAddresses};
 use quorate_host::security::certificates::Trust;
@@ -123,6 +124,7 @@ struct EdgeAgent<'a> {
     dial_report: DialReport,
     records: EdgeRecords,
     code: EdgeCode,
+    counts: CountsReport,
     ledger: Ledger,
     supervisor: Option<SupervisorHandle>,
     /// The number of the last command to the supervisor, and the token in it.
@@ -246,6 +248,7 @@ fn run_agent(
         doubted: HashSet::new(),
         dial_report: DialReport::default(),
         code: EdgeCode::new(options.drivers.is_some(), records.known()),
+        counts: CountsReport::default(),
         records,
         ledger: read_ledger(options, tell),
         supervisor,
@@ -381,6 +384,7 @@ impl EdgeAgent<'_> {
                 SupervisorEvent::Stopped { number, .. } if self.driven == (number, None) => {
                     (self.tell)("all modules have stopped");
                     self.code.started(Vec::new());
+                    self.counts.current = ModuleCounts::default();
                     self.agent.drives(None);
                 }
                 SupervisorEvent::Refused { token, seen, .. } => {
@@ -413,6 +417,9 @@ impl EdgeAgent<'_> {
                 }
                 SupervisorEvent::Starts { modules } => {
                     self.code.started(modules.iter().filter_map(LastStart::read).collect());
+                }
+                SupervisorEvent::Counts { failing, edited, .. } => {
+                    self.counts.current = ModuleCounts { failing, edited };
                 }
                 SupervisorEvent::Told { text } => (self.tell)(&text),
                 _ => {}
@@ -532,6 +539,7 @@ impl EdgeAgent<'_> {
                 Ok(Some(EdgeFrame::Word(word))) => self.agent.hear(now, word),
                 Ok(None) => return,
                 Ok(Some(EdgeFrame::Invite)) => self.code.invited(),
+                Ok(Some(EdgeFrame::InviteCounts)) => self.counts.invited(),
                 Ok(Some(EdgeFrame::List(count))) => self.records.begin(count),
                 Ok(Some(EdgeFrame::Record(record))) => self.learn(&record),
                 Ok(Some(EdgeFrame::Task(asker, request))) => self.take_task(now, asker, &request),
@@ -644,6 +652,7 @@ impl EdgeAgent<'_> {
                     self.calls.connected(leadership);
                     self.records.connected();
                     self.code.connected();
+                    self.counts.connected();
                     self.copy_anew(now);
                     self.tell_place(now);
                     self.tell_ledger(now);

@@ -163,6 +163,15 @@ impl LocationCaller {
         Ok(view::<Edges>(&answer).edges.pop())
     }
 
+    /// The number of a location's modules that keep failing. `None` if no side has reported it.
+    ///
+    /// # Errors
+    /// The leader does not respond, or runs a release before 0.1.6.
+    pub fn failing_modules(&self, location: &str) -> Result<Option<u16>, LocationError> {
+        let answer = self.ask(&Request::Edges(Some(location.into())), Route::Leader)?;
+        Ok(view::<Edges>(&answer).failing_modules.remove(location))
+    }
+
     /// Why a location's edge is not ready, if it has reported that.
     fn missing_code(&self, location: &str) -> Option<String> {
         let code = self.edge(location).ok()??.code.filter(|code| !code.ready)?;

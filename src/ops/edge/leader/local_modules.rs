@@ -2,6 +2,7 @@
 //! location, and sends each edge its location's records.
 
 use super::ownership::location;
+use super::reports::report_failing;
 use super::state::LocationHandler;
 use super::unassigned;
 use crate::edge::net::listener::ListenerCommand;
@@ -154,6 +155,7 @@ impl LocationHandler {
                 SupervisorEvent::Stopped { place, number } => {
                     if self.driven.1.get(&place).is_some_and(|want| want.number == number) {
                         self.driven.1.remove(&place);
+                        self.failing_here.remove(&place);
                         self.masters.drives(now, place, None);
                     }
                 }
@@ -169,6 +171,13 @@ impl LocationHandler {
                     self.tasks.done_here(now, number, end.into());
                 }
                 SupervisorEvent::Call { number, call } => self.call_from_here(now, number, &call),
+                SupervisorEvent::Counts { place, failing, .. } => {
+                    if let Some(want) = self.driven.1.get(&place)
+                        && failing > self.failing_here.insert(place, failing).unwrap_or(0)
+                    {
+                        report_failing(&want.location, failing, events);
+                    }
+                }
                 SupervisorEvent::Told { text } => events.module_report(&text),
                 SupervisorEvent::Checkouts(checkouts) => {
                     let present =
@@ -250,6 +259,8 @@ impl LocationHandler {
         self.reported.remove(&link);
         self.copied.remove(&link);
         self.awaiting_snapshots.retain(|other| *other != link);
+        self.awaiting_counts.retain(|other| *other != link);
+        self.edge_counts.remove(&link);
         self.old_edges.remove(&link);
         self.reporting.remove(&link);
         self.trusted.remove(&link);

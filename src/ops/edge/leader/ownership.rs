@@ -133,6 +133,7 @@ impl LocationHandler {
                     }
                 }
                 ListenerEvent::Report(link, report) => self.masters.hear_report(now, link, *report),
+                ListenerEvent::Counts(link, counts) => self.hear_counts(link, counts, events),
                 ListenerEvent::Word(link, word) => self.masters.hear(now, link, word),
                 ListenerEvent::Answer(link, answer) => self.tasks.answered(now, link, answer),
                 ListenerEvent::Call(link, call) => {

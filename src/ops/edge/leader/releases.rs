@@ -17,6 +17,9 @@ impl LocationHandler {
         if Capability::EdgeReports.is_enabled_at(level) {
             self.reporting.insert(link, false);
         }
+        if Capability::ModuleCounts.is_enabled_at(level) {
+            self.awaiting_counts.push(link);
+        }
         if level < LEVEL_5 {
             self.old_edges.insert(link, OldEdge { level, is_reported: false });
         }

@@ -11,8 +11,8 @@ use quorate_base::frame::locations::{Record, RecordId};
 use quorate_base::link::{ControlLink, Wake};
 use quorate_base::types::{Nanos, Position};
 use quorate_edge::{
-    CallId, Calls, Change, ClusterLocations, End, Instance, Ledger, LinkId, Ownership, Served,
-    Task, TaskReport, Token,
+    CallId, Calls, Change, ClusterLocations, End, Instance, Ledger, LinkId, ModuleCounts,
+    Ownership, Served, Task, TaskReport, Token,
 };
 use quorate_machine::session::Locations;
 
@@ -43,6 +43,12 @@ pub struct LocationHandler {
     pub(crate) awaiting_snapshots: Vec<LinkId>,
     /// The edges that can read reload IDs and send reports, and whether each has been invited to.
     pub(crate) reporting: BTreeMap<LinkId, bool>,
+    /// The edges that can count their modules, and have yet to be invited to.
+    pub(crate) awaiting_counts: Vec<LinkId>,
+    /// What each connected edge has reported about its modules.
+    pub(crate) edge_counts: BTreeMap<LinkId, ModuleCounts>,
+    /// The number of modules that keep failing on this node, by the slot of their location.
+    pub(crate) failing_here: BTreeMap<usize, u16>,
     pub tasks: Tasks,
     /// The periods in which each side acted alone.
     pub(crate) ledgers: Ledgers,

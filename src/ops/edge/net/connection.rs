@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, LEVEL_8, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, LEVEL_8, LEVEL_9, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::limits::LOCATION_RECORDS_MAX;
 use quorate_edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
@@ -24,10 +24,8 @@ const LEVEL_5_PROTOCOL: &[u8] = b"quorate-edge/level-5";
 /// Begins the ALPN name that an edge offers for each authority that it trusts. A node accepts only that
 /// of its newest authority, and so learns whether the edge is ready for certificates from it.
 const TRUST_PROTOCOL: &str = "quorate-edge/trusts-";
-/// Each name is also offered with this ending, by a release that supports feature level 7.
-const LEVEL_7_ENDING: &[u8] = b"+7";
-/// The same for feature level 8.
-const LEVEL_8_ENDING: &[u8] = b"+8";
+/// Each name is also offered with the endings of the feature levels that a release supports, newest first.
+const ENDINGS: [(&[u8], u64); 3] = [(b"+9", LEVEL_9), (b"+8", LEVEL_8), (b"+7", LEVEL_7)];
 /// The most authorities that are named in a handshake.
 const AUTHORITIES_MAX: usize = 16;
 
@@ -39,9 +37,15 @@ pub(crate) fn protocols(authorities: &[u64]) -> Vec<Vec<u8>> {
     let names = trusted.chain([LEVEL_5_PROTOCOL.to_vec(), SETTINGS_PROTOCOL.to_vec()]);
     names
         .flat_map(|name| {
-            [[&name[..], LEVEL_8_ENDING].concat(), [&name[..], LEVEL_7_ENDING].concat(), name]
+            let with_endings = ENDINGS.map(|(ending, _)| [&name[..], ending].concat());
+            with_endings.into_iter().chain([name])
         })
         .collect()
+}
+
+/// An ALPN name without its ending, and the feature level of that ending.
+fn split_ending(name: &[u8]) -> Option<(&[u8], u64)> {
+    ENDINGS.into_iter().find_map(|(ending, level)| Some((name.strip_suffix(ending)?, level)))
 }
 
 pub(crate) struct EdgeConnection {
@@ -62,9 +66,10 @@ impl EdgeConnection {
     /// The feature level that the TLS handshake has shown the peer to support. An edge of level 4
     /// cannot be told from one of level 3.
     pub(crate) fn feature_level(&self) -> u64 {
+        if let Some((_, level)) = self.stream.protocol().and_then(split_ending) {
+            return level;
+        }
         match self.stream.protocol() {
-            Some(name) if name.ends_with(LEVEL_8_ENDING) => LEVEL_8,
-            Some(name) if name.ends_with(LEVEL_7_ENDING) => LEVEL_7,
             Some(LEVEL_5_PROTOCOL) => LEVEL_5,
             Some(SETTINGS_PROTOCOL) => MODULE_SETTINGS_LEVEL,
             _ if self.trusted_authority().is_some() => LEVEL_5,
@@ -75,8 +80,7 @@ impl EdgeConnection {
     /// The fingerprint of the node's newest authority, if the handshake has shown that the peer trusts it.
     pub(crate) fn trusted_authority(&self) -> Option<u64> {
         let name = self.stream.protocol()?;
-        let name = name.strip_suffix(LEVEL_8_ENDING).unwrap_or(name);
-        let name = core::str::from_utf8(name.strip_suffix(LEVEL_7_ENDING).unwrap_or(name)).ok()?;
+        let name = core::str::from_utf8(split_ending(name).map_or(name, |(name, _)| name)).ok()?;
         u64::from_str_radix(name.strip_prefix(TRUST_PROTOCOL)?, 16).ok()
     }
 

@@ -29,8 +29,8 @@ use quorate_base::types::{Nanos, Position};
 use quorate_edge::CallId;
 use quorate_edge::{
     Ask, Change, ClientHello, EdgeFrame, EdgeFrameError, EdgeHello, EdgeReport, HandoffMessage,
-    Instance, LinkId, LogPiece, ModuleCall, Pointed, Pointer, Rejected, Request, Response,
-    SILENCE_NS, SnapshotMessage, Task, TaskReport,
+    Instance, LinkId, LogPiece, ModuleCall, ModuleCounts, Pointed, Pointer, Rejected, Request,
+    Response, SILENCE_NS, SnapshotMessage, Task, TaskReport,
 };
 use quorate_host::environment::tls::{TlsFault, TlsStream};
 use quorate_host::security::certificates::Credentials;
@@ -88,6 +88,8 @@ pub enum ListenerEvent {
     Ledger(LinkId, Box<LedgerRecord>),
     /// An edge reports its code and its copy.
     Report(LinkId, Box<EdgeReport>),
+    /// An edge reports the state of its modules.
+    Counts(LinkId, ModuleCounts),
     /// The connection has closed.
     Broken(LinkId),
 }
@@ -130,6 +132,8 @@ pub enum ListenerCommand {
     Snapshot(LinkId, SnapshotMessage),
     /// Asks an edge for its reports.
     Invite(LinkId),
+    /// Asks an edge for the state of its modules.
+    InviteCounts(LinkId),
     Close(LinkId),
     /// Uses this TLS configuration for new connections.
     Renew(Arc<ServerConfig>),
@@ -268,6 +272,7 @@ impl Peer {
             (EdgeFrame::Word(word), State::Edge(_)) => ListenerEvent::Word(link, word),
             (EdgeFrame::Answer(answer), State::Edge(_)) => ListenerEvent::Answer(link, answer),
             (EdgeFrame::Report(report), State::Edge(_)) => ListenerEvent::Report(link, report),
+            (EdgeFrame::Counts(counts), State::Edge(_)) => ListenerEvent::Counts(link, counts),
             (EdgeFrame::Call(call), State::Edge(_)) => ListenerEvent::Call(link, call),
             (EdgeFrame::Pointer(Pointer { why: Pointed::Served, place, .. }), State::Edge(_)) => {
                 ListenerEvent::Served(link, place)
@@ -527,6 +532,7 @@ impl EdgeListener {
                 (link, vec![EdgeFrame::Snapshot(message)], true)
             }
             ListenerCommand::Invite(link) => (link, vec![EdgeFrame::Invite], true),
+            ListenerCommand::InviteCounts(link) => (link, vec![EdgeFrame::InviteCounts], true),
             ListenerCommand::Close(link) => (link, vec![], false),
             ListenerCommand::Renew(server) => {
                 self.server = server;

@@ -233,6 +233,10 @@ impl LocationState {
             self.obey(now, output, common);
         }
         self.report_starts(common);
+        let edited = self.modules.values().filter(|module| module.runs_edits()).count();
+        if let Some(counts) = self.schedule.take_counts(now, edited) {
+            common.tell(&counts);
+        }
         if self.owes && self.checks.is_empty() {
             self.owes = false;
             remove_token(&common.options.folder, &self.schedule.want.location);

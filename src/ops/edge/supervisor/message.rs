@@ -324,6 +324,8 @@ pub enum SupervisorEvent {
     Checkouts(CheckoutResults),
     /// The modules of an edge that run, or that the supervisor has tried to start.
     Starts { modules: Vec<LastStart> },
+    /// The counts of a location's modules have changed. [`quorate_edge::ModuleCounts`] describes them.
+    Counts { place: usize, failing: u16, edited: u16 },
     /// A message for the operator.
     Told { text: String },
 }

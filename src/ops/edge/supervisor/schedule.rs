@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::guards::{GuardReply, Guards};
-use super::message::{DesiredState, ModuleSpec};
+use super::message::{DesiredState, ModuleSpec, SupervisorEvent};
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::types::Nanos;
 use quorate_edge::{
@@ -44,6 +44,8 @@ pub(super) struct Schedule {
     passed: Option<Token>,
     /// No module starts before this time.
     open_at: Nanos,
+    /// The counts that the parent was last told. It may still have those of an earlier supervisor process.
+    counted: Option<SupervisorEvent>,
 }
 
 impl Schedule {
@@ -125,6 +127,17 @@ impl Schedule {
             ModuleState::Ends => "ending",
             ModuleState::Waits(_) => "waiting",
         })
+    }
+
+    /// The event to send if the counts have changed. `edited` modules run changed files.
+    pub(super) fn take_counts(&mut self, now: Nanos, edited: usize) -> Option<SupervisorEvent> {
+        let count = |modules: usize| u16::try_from(modules).unwrap_or(u16::MAX);
+        let counts = SupervisorEvent::Counts {
+            place: self.want.place,
+            failing: count(self.supervisor.failing(now)),
+            edited: count(edited),
+        };
+        (self.counted.replace(counts.clone()).as_ref() != Some(&counts)).then_some(counts)
     }
 
     /// The module of this location that `call` addresses, and the action for it. A call from another

@@ -79,6 +79,7 @@ impl ControlThread {
                     members,
                     locations,
                     edges: self.locations.edges(self.commit_position()),
+                    failing_modules: self.locations.failing_modules(),
                     fix_sessions,
                     fix_unreconciled,
                     margins,

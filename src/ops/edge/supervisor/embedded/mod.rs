@@ -91,6 +91,9 @@ impl LocationState {
         while let Some(output) = self.schedule.supervisor.poll() {
             self.obey(now, output, common);
         }
+        if let Some(counts) = self.schedule.take_counts(now, 0) {
+            common.owner.tell(counts);
+        }
     }
 
     fn obey(&mut self, now: Nanos, output: SupervisorOutput, common: &SharedState) {
