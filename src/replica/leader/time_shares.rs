@@ -20,6 +20,9 @@ use quorate_stream::channel::table::ChannelIndex;
 
 /// The unused share that a session may save.
 const CREDIT_NS: u64 = 25 * Nanos::MILLISECOND;
+/// How far a session's usage may be ahead of those that are being served, besides its last command.
+/// Commands that were taken for cheap ones can cost seconds, which a session would repay for minutes.
+const DEBT_NS: u64 = 5 * Nanos::MILLISECOND;
 /// The most stretches of one session's entries that are booked at once.
 const BOOKINGS_MAX: usize = 8192;
 
@@ -213,10 +216,12 @@ impl TimeShares {
             if payer != self.others() {
                 self.commands.note(entries, entry_ns);
             }
+            let ceiling_ns = self.floor_ns + CREDIT_NS + DEBT_NS + entry_ns;
             self.change(payer, |account| {
                 let is_same = account.session == session;
                 let Some(cost) = account.cost.as_mut().filter(|_| is_same) else { return };
-                account.applied_ns += cost.note(entries, entry_ns);
+                let owed_ns = ceiling_ns.saturating_sub(account.applied_ns);
+                account.applied_ns += cost.note(entries, entry_ns).min(owed_ns);
                 account.entry_ns = cost.entry_ns();
                 account.is_timed = true;
                 account.booked = account.booked.saturating_sub(entries);
@@ -350,6 +355,22 @@ mod tests {
             rig.shares.forgive_if_none_waits();
         }
         assert_eq!(rig.saturate(&[MS, MS], 20 * MS), [10 * MS, 10 * MS]);
+    }
+
+    #[test]
+    fn slow_backlog_that_has_entered_at_once_costs_its_session_only_a_few_turns() {
+        let mut rig = Rig::new(3);
+        rig.saturate(&[MS, MS], 100 * MS);
+        (0..250).for_each(|_| rig.book(2));
+        rig.shares.settle(rig.applied, 5 * MS);
+        rig.shares.join(ChannelIndex(2));
+        let mut turns = 0;
+        while let Some(SessionId(session @ 1..=2)) = rig.shares.pop() {
+            rig.apply(session as u32 - 1, MS);
+            rig.shares.join(ChannelIndex(session as u32 - 1));
+            turns += 1;
+        }
+        assert!((1..30).contains(&turns), "{turns}");
     }
 
     #[test]
