@@ -9,8 +9,8 @@ use quorate_data::lock::is_locked;
 use quorate_host::config::Settings;
 use quorate_io::disk::host_files::EVENTS_NAME;
 use quorate_io::disk::links;
+use quorate_runtime::events::EventCode;
 use quorate_runtime::node::process::announce_failure;
-use quorate_runtime::telemetry::event_sink::EventCode;
 use serde_json::Value;
 
 const FILE_NAME: &str = ".restart-failure";

@@ -99,7 +99,9 @@ impl Recovery {
             if self.mutants.has(Mutant::RecoverUnasked) { Vec::new() } else { poll.answers };
         let mut counted = without_contestants(&answers, &survivor.pre_vote, contests);
         if self.mutants.has(Mutant::AwaitEmptyPrimary) && list.pact().is_some() {
-            counted.iter_mut().for_each(|(_, it)| it.standing = VoterStatus::Provisional);
+            for (_, answer) in &mut counted {
+                answer.standing = VoterStatus::Provisional;
+            }
         }
         let members = recovery_list(list, survivor, &counted, request)?;
         let (token, log) = (format!("{random:016x}"), survivor.pre_vote.recency);

@@ -25,6 +25,7 @@ mod tests;
 use core::cmp::Ordering;
 use std::io::{self, ErrorKind};
 
+pub use super::outgoing::read_piece;
 use super::{
     BlockCheck, SNAPSHOT_PAGE_BYTES, Stamp, parse_snapshot_name, snapshot_name, snapshots,
 };

@@ -119,9 +119,11 @@ impl<F: DurableFile> Outgoing<F> {
     }
 }
 
-/// Reads one piece without keeping its snapshot open.
-#[cfg(test)]
-pub(crate) fn read_piece<D: Disk>(
+/// As [`Outgoing::read`], without keeping the snapshot open.
+///
+/// # Errors
+/// Any I/O error.
+pub fn read_piece<D: Disk>(
     disk: &D,
     settings: &IncomingSettings,
     at_most: Position,

@@ -161,8 +161,6 @@ impl Survey<'_> {
             .wrong_source(own.control, peer.control)
             .or_else(|| self.wrong_source(own.data, peer.data));
         Observed {
-            own_source,
-            peer_source,
             data,
             control,
             catch_up,
@@ -170,6 +168,8 @@ impl Survey<'_> {
             multicast_out,
             multicast_in,
             is_in_other_site,
+            own_source,
+            peer_source,
         }
     }
 

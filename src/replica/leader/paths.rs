@@ -12,8 +12,8 @@ use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_stream::transport::datagram::{
-    DatagramHeader, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange, STATUS_MTU_PROBED,
-    StatusBody,
+    DatagramHeader, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange, STATUS_ENTERING,
+    STATUS_MTU_PROBED, StatusBody,
 };
 use quorate_stream::transport::multicast_trust::MulticastTrust;
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
@@ -30,6 +30,11 @@ struct Path {
     /// The member has been silent for a leader timeout. It gets only heartbeats by unicast, so
     /// that a dead member does not double the work of a leader that multicasts.
     silent: bool,
+    /// Since when the member has been outside the stream.
+    entering_since: Option<Nanos>,
+    /// That has lasted for a leader timeout, as a catch-up does. The member gets only heartbeats by
+    /// unicast, because it would drop the data, and its catch-up needs the link.
+    is_outside: bool,
 }
 
 /// Who gets a batch, and how.
@@ -66,6 +71,8 @@ impl Paths {
             echo: Nanos(0),
             received: Position(0),
             silent: false,
+            entering_since: None,
+            is_outside: false,
         };
         let (interval_ns, never) = (settings.resting_heartbeat_ns(), Nanos(u64::MAX));
         let members = [path; NODES_MAX];
@@ -87,6 +94,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn restart_paths(&mut self, now: Now) {
         for path in &mut self.as_leader.paths.members {
             (path.multicast, path.echo, path.silent) = (MulticastTrust::default(), now.at, false);
+            path.entering_since = None;
+            path.is_outside = false;
             path.mtu.restart();
         }
         self.as_leader.paths.probe_at =
@@ -118,10 +127,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let bytes = path.mtu.datagram_bytes().min(most);
             row.multicast.store(u64::from(multicast), Relaxed);
             row.datagram_bytes.store(bytes as u64, Relaxed);
-            is_adapted |= bytes != options.datagram_bytes;
+            is_adapted |= bytes != options.datagram_bytes || (path.is_outside && !multicast);
             if multicast {
                 plan.group = Some(plan.group.map_or(bytes, |least| least.min(bytes)));
-            } else if !path.silent {
+            } else if !path.silent && !path.is_outside {
                 plan.unicast[plan.count] = peer.node;
                 if bytes > plan.full_bytes {
                     (plan.full, plan.full_bytes) = (0, bytes);
@@ -158,7 +167,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let quiet_ns = now.at.since(path.echo);
             path.silent = options.optional_multicast && quiet_ns > self.settings.leader_timeout_ns;
             // Under load there are no other heartbeats, and all of the data may be too large.
-            let starved = quiet_ns > 2 * interval_ns;
+            let starved = quiet_ns > 2 * interval_ns || path.is_outside;
             if (options.optional_multicast && path.multicast.needs_probe(now.at, interval_ns))
                 || starved
             {
@@ -210,6 +219,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         path.silent &= !returns;
         path.received = Position(status.received.get());
         let mut changed = returns | path.mtu.on_status(path.received, echo);
+        let is_entering = status.flags.get() & STATUS_ENTERING != 0;
+        path.entering_since = path.entering_since.or(Some(now.at)).filter(|_| is_entering);
+        let has_lasted = |since| now.at.since(since) > self.settings.leader_timeout_ns;
+        let is_outside = path.entering_since.is_some_and(has_lasted);
+        changed |= core::mem::replace(&mut path.is_outside, is_outside) != is_outside;
         if options.optional_multicast {
             changed |= path.multicast.on_status(now.at, status.reserved.get(), echo, interval_ns);
         }

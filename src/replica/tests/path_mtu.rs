@@ -84,3 +84,19 @@ fn random_loss_does_not_lower_the_datagram_size() {
         }
     }
 }
+
+#[test]
+fn member_that_catches_up_gets_only_heartbeats() {
+    let mut world = on_loopback();
+    world.wire.borrow_mut().cut_off.push(address(2));
+    append(&mut world, 40, 7500);
+    world.wire.borrow_mut().cut_off.clear();
+    let until = world.now.plus(3 * world.nodes[0].core.settings.leader_timeout_ns);
+    assert!(world.run(1_000_000, |world| world.now >= until));
+    let dropped = world.nodes[2].core.counters.dropped_window;
+    append(&mut world, 4, 100);
+    let commit = world.nodes[0].core.commit.0.0;
+    let heard = |world: &World| world.nodes[2].shared.words().leader_commit.load(Relaxed);
+    assert!(world.run(1_000_000, |world| heard(world) >= commit));
+    assert_eq!(world.nodes[2].core.counters.dropped_window, dropped);
+}

@@ -18,8 +18,7 @@ use quorate_control::monitor::peer_progress::PeerProgress;
 use quorate_control::output::Restart;
 use quorate_journal::output::OutputFloor;
 use quorate_journal::segment::retention::RetentionLimits;
-use quorate_journal::snapshot::incoming::{IncomingSettings, Piece, adopt};
-use quorate_journal::snapshot::outgoing::Outgoing;
+use quorate_journal::snapshot::incoming::{IncomingSettings, Piece, adopt, read_piece};
 use quorate_journal::storage::memory_disk::MemoryDisk;
 use quorate_replica::retainer::{Retainer, RetainerSettings, RetentionEvent};
 use quorate_replica::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
@@ -142,12 +141,13 @@ impl World {
         let disk = self.machines[node].disk.clone();
         let now = self.now;
         let settings = self.incoming_settings(node);
-        // A start-up repair has no process, and keeps nothing open.
-        let mut unkept = Outgoing::new(settings);
-        let process = self.machines[node].process.as_mut();
-        let outgoing = process.map_or(&mut unkept, |process| &mut process.outgoing);
-        outgoing.close_unused(now);
-        let piece = outgoing.read(&disk, now, at_most, from, LANE_PIECE_BYTES);
+        let piece = if let Some(process) = &mut self.machines[node].process {
+            process.outgoing.close_unused(now);
+            process.outgoing.read(&disk, now, at_most, from, LANE_PIECE_BYTES)
+        } else {
+            // A start-up repair has no process to keep a file open.
+            read_piece(&disk, &settings, at_most, from, LANE_PIECE_BYTES)
+        };
         CatchUpAnswer::Part { number, piece: piece.unwrap_or_default() }
     }
 

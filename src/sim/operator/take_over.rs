@@ -137,15 +137,15 @@ impl World {
         let controller = &mut self.machines[leader].process.as_mut().expect("it leads").controller;
         let lost = self.lost.as_mut().expect("the site was lost");
         let Some(node) = lost.keep.iter().position(Option::is_some) else { return true };
-        let list = *controller.members().list();
+        let members = *controller.members().list();
         let id = NodeId(node as u16);
-        if list.find(id).is_some_and(|it| it.solo & ListedMember::OVERWRITTEN != 0) {
+        if members.find(id).is_some_and(|it| it.solo & ListedMember::OVERWRITTEN != 0) {
             self.coverage.hit("site-rejoined", 1);
             lost.keep[node] = None;
             lost.forgets(node);
             return true;
         }
-        let sites = list.sites().expect("the cluster has sites");
+        let sites = members.sites().expect("the cluster has sites");
         let site = sites.of(id).expect("every member has a site");
         if sites.members(site).any(|member| controller.history().resistance(member).is_some()) {
             return false;

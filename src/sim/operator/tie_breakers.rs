@@ -108,8 +108,8 @@ impl World {
         let voters = self.voters();
         let Some(node) = self.operator.tie_breakers.silent else {
             let is_replaced = self.leader().is_some_and(|leader| self.began_with_marks(leader));
-            let votes = |node: &usize| self.machines[*node].always_follower && voters.has(*node);
-            let found = (0..self.plan.nodes).find(votes).filter(|_| is_replaced);
+            let has_vote = |node: &usize| self.machines[*node].always_follower && voters.has(*node);
+            let found = (0..self.plan.nodes).find(has_vote).filter(|_| is_replaced);
             let Some(node) = found else { return Ok(true) };
             self.operator.tie_breakers.silent = Some(node);
             self.isolate(node);

@@ -36,7 +36,7 @@ macro_rules! campaigns {
 
 // Each campaign has its own seeds, because a seed draws the same features under any flags.
 campaigns! {
-    fixed_seeds: Some(0), 470, "";
+    fixed_seeds: Some(0), 500, "";
     fresh_seeds: None, 60, "--any-coverage";
     short_runs: Some(10_000), 400, "--short --any-coverage";
     two_nodes: Some(20_000), 100, "--nodes 2 --any-coverage";

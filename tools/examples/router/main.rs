@@ -133,7 +133,7 @@ impl Machine for Router {
             }
             Command::Limit { symbol, shares } => self.book(&symbol, |it| it.limit = shares.into()),
             Command::Position { symbol, shares } => {
-                self.book(&symbol, |it| it.position = shares.into())
+                self.book(&symbol, |it| it.position = shares.into());
             }
             Command::Order { symbol, side, shares, cents } => {
                 return self.enter(cx, Order::new(symbol, side, shares), cents).map(Some);

@@ -2,8 +2,7 @@ use super::*;
 use crate::recovery::RecoveryError;
 use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
 use crate::snapshot::SNAPSHOT_FOLDER;
-use crate::snapshot::incoming::IncomingSettings;
-use crate::snapshot::outgoing::read_piece;
+use crate::snapshot::incoming::{IncomingSettings, read_piece};
 use crate::storage::memory_disk::{MemoryDisk, MemoryFile};
 use quorate_base::frame::Predecessor;
 

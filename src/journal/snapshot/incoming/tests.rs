@@ -1,6 +1,6 @@
 use super::*;
 use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::snapshot::outgoing::{Outgoing, read_piece};
+use crate::snapshot::outgoing::Outgoing;
 use crate::snapshot::{SNAPSHOT_FOLDER, verify};
 use crate::storage::memory_disk::MemoryDisk;
 use crate::sync::loss::count_log;

@@ -207,7 +207,9 @@ impl Campaign {
     /// Restarts `nodes` with the newest release, and finalizes the upgrade on their leader.
     fn upgrade(&mut self, nodes: &[usize]) -> Checked {
         self.crash(nodes);
-        nodes.iter().for_each(|node| self.world.machines[*node].release_level = None);
+        for node in nodes {
+            self.world.machines[*node].release_level = None;
+        }
         self.start(nodes)?;
         for _ in 0..ROUNDS_MAX {
             for node in nodes {

@@ -92,7 +92,9 @@ fn repeated_command_queues_no_cancel_twice() {
     for (level, sent) in [(8, "xyxyxy"), (9, "xy")] {
         let mut line = line(level, None);
         line.request(Request::Disconnect);
-        [Action::Cancel, Action::Kill, Action::Kill].into_iter().for_each(|it| line.operate(it));
+        for action in [Action::Cancel, Action::Kill, Action::Kill] {
+            line.operate(action);
+        }
         line.redial();
         line.receive_next("35=A");
         assert_eq!(line.ids(), sent);
