@@ -108,7 +108,8 @@ events! {
     member_misplaced(peer: NodeId, sender: SocketAddr, address: SocketAddr) => NAME_UNRESOLVED
         "node {peer} sends from {sender}, but its name resolves to {address} on this host; \
          ignoring its messages. Check DNS and /etc/hosts on both hosts, and node.bind on that one";
-    member_sends_from_elsewhere(peer: NodeId, sender: SocketAddr, address: SocketAddr) => PEER_REJECTED
+    member_sends_from_elsewhere(peer: NodeId, sender: SocketAddr, address: SocketAddr)
+        => PEER_REJECTED
         "node {peer} sends from {sender}, but the member list has {address}. If its host has both \
          addresses, set node.bind = \"{}\" there, and restart it", address.ip();
     leader_process_gone(peer: NodeId) => LEADER_PROCESS_GONE
