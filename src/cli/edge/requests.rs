@@ -323,7 +323,7 @@ fn reload_note(edge: &Edge, is_done: bool) -> Option<&'static str> {
     } else {
         Some(
             "the edge is not connected, and reloads when it returns; if its release is older than \
-             0.1.6, repeat this command then",
+             0.1.7, repeat this command then",
         )
     }
 }

@@ -88,6 +88,7 @@ fn random_loss_does_not_lower_the_datagram_size() {
 #[test]
 fn member_that_catches_up_gets_only_heartbeats() {
     let mut world = on_loopback();
+    world.nodes[0].core.settings.multicast = false;
     world.wire.borrow_mut().cut_off.push(address(2));
     append(&mut world, 40, 7500);
     world.wire.borrow_mut().cut_off.clear();

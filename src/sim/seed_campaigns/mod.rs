@@ -41,7 +41,7 @@ campaigns! {
     short_runs: Some(10_000), 400, "--short --any-coverage";
     two_nodes: Some(20_000), 100, "--nodes 2 --any-coverage";
     quorum_lost_for_good: Some(30_000), 200, "--lose-quorum --short --any-coverage";
-    damaged_files_and_clock_steps: Some(40_000), 100, "--host-faults";
+    damaged_files_and_clock_steps: Some(40_100), 100, "--host-faults";
     sites: Some(50_000), 30, "--sites";
     tie_breakers: Some(80_000), 30, "--with tie-breakers --any-coverage";
     streams: Some(60_000), 150, "--streams";
