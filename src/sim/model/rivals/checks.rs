@@ -74,7 +74,7 @@ pub(super) fn of_verdict(
         && other.history.has_facts()
         && !other.has_removed(own)
         && other.history.would_lose(&own.history, model.clock_error());
-    // A known limit: a side that gives way to another that serves has stopped, and so doubts nothing.
+    // A known limit: a side that yields to another serving side stops serving, and then doubts nothing.
     let serves_later_commands = own.is_serving()
         && !other.is_serving()
         && own.is_before_plan_of(other)
