@@ -125,6 +125,6 @@ fn fix_orders_are_measured_although_the_hosts_clocks_are_minutes_ahead() {
     let Some(lab) = Lab::new("clocks", &["faketime"]) else { return };
     let exchange = Example("exchange").path();
     let words = format!("bench-exchange --orders 100 --program {}", exchange.display());
-    let output = lab.bench(&words, r#"env FAKETIME_DONT_FAKE_MONOTONIC=1 faketime -mf +3m "$@""#);
+    let output = lab.bench(&words, r#"faketime -m --exclude-monotonic -f +3m "$@""#);
     assert!(lab.report(&output)["paths"]["fix"]["p50_us"].is_number());
 }
