@@ -7,15 +7,15 @@
 //! nodes 1 and 2 return with their disks. The cluster now has two histories.
 //!
 //! 1. Node 1 receives an election message of the new generation. It does not campaign until it has a
-//!    verdict, but it still votes ([`HistoryUpdate::on_message`]).
+//!    verdict, but it still votes (`HistoryUpdate::on_message`).
 //! 2. Nodes 0 and 1 each ask their core for a summary of the log, and send it to each other as a
 //!    statement. Each core then compares the other's summary with its own log
-//!    ([`HistoryUpdate::on_compared`]).
+//!    (`HistoryUpdate::on_compared`).
 //! 3. Both nodes evaluate `rule::verdict` on the same two statements. The plan covers the last command
 //!    of node 1, so node 0 continues, and node 1 enters the new generation.
 //! 4. If nodes 1 and 2 had taken a command after the plan, and no side were serving, neither history
 //!    would win. Each node would store that it waits, and would elect no leader.
-//! 5. [`HistoryView::next_step`] then names the command with which the operator chooses.
+//! 5. `HistoryView::next_step` then names the command with which the operator chooses.
 //!
 //! | File | Job |
 //! |---|---|
