@@ -179,7 +179,6 @@ fn settings() -> ControllerSettings {
         election,
         heartbeat_ns: 10 * Nanos::MILLISECOND,
         members: Changes::new(OWN, list, Default::default()),
-        has_logged_members: false,
         wants_snapshot: false,
         primary_second_ns: Nanos::SECOND,
         reboot_ns: Nanos::SECOND,

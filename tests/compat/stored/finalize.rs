@@ -56,7 +56,7 @@ fn cluster_waits_for_the_operator_and_for_every_member() {
     wait_for_state(group, "not_finalized", 0);
 
     let status = last_json(&succeeded(&group.run(2, "upgrade finalize", &["--json"])));
-    assert_eq!((&status["state"], &status["feature_level"]), (&json!("finalized"), &json!(8)));
+    assert_eq!((&status["state"], &status["feature_level"]), (&json!("finalized"), &json!(9)));
     wait_for_state(group, "finalized", 1);
     assert!(group.events(0).contains(r#""order":"upgrade-finalize""#), "the command is audited");
     for node in 0..3 {
@@ -111,7 +111,7 @@ fn engine_finalizes_an_upgrade() {
     }
     assert_eq!(before.members[0].release.as_deref(), Some(env!("CARGO_PKG_VERSION")));
     let after = engine.finalize_upgrade(PATIENCE).unwrap();
-    assert_eq!((after.state, after.feature_level), (UpgradeState::Finalized, 8));
+    assert_eq!((after.state, after.feature_level), (UpgradeState::Finalized, 9));
     assert_eq!(after.enables, [""; 0]);
 }
 
