@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::group::polling::every_ms;
 use crate::group::{CALM, Folder, Group, PATIENCE, SMALL, err, numbered, quorate};
 use quorate::client::Outcome;
 use quorate::control::constants::GroupConstants;
@@ -71,13 +72,20 @@ fn a_taken_port_is_named_with_who_wanted_it() {
     let group = Group::found(3, "echo", SMALL);
     let own = &group.nodes[1].settings.members[1];
     let data = UdpSocket::bind(own.data).unwrap();
-    let output = refused(&group.nodes[1].file, &[]);
-    let holder = format!("{}", std::process::id());
-    assert_said(&output, 3, &[&own.data.to_string(), "the data socket of node 1", &holder]);
+    let holder = format!("process {} ", std::process::id());
+    // Another test's child holds this process's sockets too, between its fork and its exec.
+    let assert_names = |address: String, socket: &str| {
+        let output = every_ms(20).get(|| {
+            let output = refused(&group.nodes[1].file, &[]);
+            let text = err(&output);
+            if text.contains(&holder) && text.contains(&address) { Ok(output) } else { Err(text) }
+        });
+        assert_said(&output, 3, &[&address, socket, &holder]);
+    };
+    assert_names(own.data.to_string(), "the data socket of node 1");
     drop(data);
     let _control = UdpSocket::bind(own.control).unwrap();
-    let output = refused(&group.nodes[1].file, &[]);
-    assert_said(&output, 3, &[&own.control.to_string(), "the control socket", &holder]);
+    assert_names(own.control.to_string(), "the control socket");
 }
 
 #[test]

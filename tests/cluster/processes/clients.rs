@@ -265,6 +265,10 @@ fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     site.group.kill(lead);
     let other = (lead + 1) % 3;
     let show = |id: &str| site.done(other, &["module", "show", id]);
+    // The changes take one commit each, so the deadline applies to a portion and not to all of them.
+    for mark in (0..taken as u64).step_by(50) {
+        until("more are there", || show("sign"), |sign| sign["index"].as_u64() >= Some(mark));
+    }
     until("the last one is there", || show("sign"), |sign| sign["index"] == taken);
     assert_eq!(show("lamp")["address"], "10.0.0.2:2");
     let told = |node: usize, code: &str, what: &str| {
