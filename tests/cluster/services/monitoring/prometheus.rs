@@ -100,12 +100,13 @@ fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
     for name in metric_names(&dashboard).union(&metric_names(&rules)) {
         // Only a FIX gateway has the first, a host may deny reading the second, no request was slow,
-        // nobody subscribes, and there is no edge.
+        // nobody subscribes, and there is no edge and no location.
         if !name.starts_with("quorate_fix_")
             && !name.ends_with("_error_seconds")
             && !name.ends_with("_slow_request_seconds")
             && !name.starts_with("quorate_subscriber_")
             && !name.starts_with("quorate_edge_")
+            && !name.ends_with("_modules_failing")
         {
             prometheus.wait_for(name);
         }
