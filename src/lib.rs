@@ -121,17 +121,17 @@ pub use quorate_machine::{state, typed};
 // Internals. They stay public because released programs and the tools import them.
 #[cfg(feature = "main")]
 #[doc(hidden)]
-pub use quorate_cli as cli;
+pub use quorate_program as cli;
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use quorate_sim as sim;
 #[doc(hidden)]
 pub use {
+    quorate_assembly as node,
     quorate_base::{error, frame, limits, link, mutants, text},
-    quorate_control as control, quorate_edge as edge, quorate_journal as journal,
+    quorate_control as control, quorate_handoff as edge, quorate_journal as journal,
     quorate_machine::session,
-    quorate_node as node, quorate_replica as replica, quorate_stream as stream,
-    quorate_subscription as subscription,
+    quorate_replica as replica, quorate_subscription as subscription, quorate_transport as stream,
 };
 #[cfg(feature = "io")]
 #[doc(hidden)]
@@ -147,11 +147,11 @@ pub use client::Outcome;
 #[cfg(feature = "io")]
 #[doc(hidden)]
 pub use client::raw::{ConnectOptions, UdpClient};
-#[cfg(feature = "client")]
-pub use quorate_host::client::shared::Client;
 #[cfg(feature = "io")]
 #[doc(inline)]
 pub use quorate_io::process::host_process::allow_process_tuning;
+#[cfg(feature = "client")]
+pub use quorate_sdk::client::shared::Client;
 #[cfg(feature = "io")]
 pub use runtime::{
     Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, NodeError,

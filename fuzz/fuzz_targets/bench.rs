@@ -6,17 +6,17 @@
 
 #[path = "../../tools/bench/agent/protocol.rs"]
 mod agent;
-#[path = "../../src/tools/bench/drive/fix_session.rs"]
+#[path = "../../src/cli/inspect/bench/drive/fix_session.rs"]
 mod fix_session;
-#[path = "../../src/tools/bench/drive/numbers.rs"]
+#[path = "../../src/cli/inspect/bench/drive/numbers.rs"]
 mod numbers;
-#[path = "../../src/tools/bench/drive/ouch_session.rs"]
+#[path = "../../src/cli/inspect/bench/drive/ouch_session.rs"]
 mod ouch_session;
-#[path = "../../src/tools/bench/drive/pattern.rs"]
+#[path = "../../src/cli/inspect/bench/drive/pattern.rs"]
 mod pattern;
-#[path = "../../src/tools/bench/drive/protocol.rs"]
+#[path = "../../src/cli/inspect/bench/drive/protocol.rs"]
 mod protocol;
-#[path = "../../src/tools/protocols/mod.rs"]
+#[path = "../../src/cli/inspect/protocols/mod.rs"]
 mod protocols;
 #[path = "../../tools/bench/agent/remote.rs"]
 mod remote;

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use quorate_host::config::{ConfigBuilder, KEYS, read_members, settings_toml};
+use quorate_sdk::config::{ConfigBuilder, KEYS, read_members, settings_toml};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = core::str::from_utf8(bytes) else { return };

@@ -9,8 +9,8 @@ use libfuzzer_sys::fuzz_target;
 use quorate::service::built_in::book::command::Command;
 use quorate::service::built_in::book::file::{OrderFile, Row};
 use quorate::text::{Lines, escape, read_to_string_lossy};
-use quorate_host::config::{read_members, write_members};
 use quorate_ops::admin::protocol::Request;
+use quorate_sdk::config::{read_members, write_members};
 
 const LINE_BYTES_MAX: usize = 512;
 
@@ -77,7 +77,7 @@ fn check_members(text: &str) {
         let members = read_members(Path::new("list"), text)?;
         Ok(write_members(members.iter().map(|it| (it.host.as_str(), it.port, it.observer))))
     };
-    let written: Result<_, quorate_host::config::ConfigErrors> = read(text);
+    let written: Result<_, quorate_sdk::config::ConfigErrors> = read(text);
     match written {
         Ok(written) => assert_eq!(read(&written).as_ref(), Ok(&written)),
         Err(error) => check_message(&error.to_string(), "list"),

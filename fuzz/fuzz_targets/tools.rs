@@ -4,19 +4,19 @@
 #![no_main]
 #![allow(dead_code)] // the included files also serve the subcommands
 
-#[path = "../../src/tools/log/trace/encodings.rs"]
+#[path = "../../src/cli/inspect/log/trace/encodings.rs"]
 mod encodings;
-#[path = "../../src/data/layout.rs"]
+#[path = "../../src/cli/data/layout.rs"]
 mod layout;
-#[path = "../../src/tools/log/trace/party.rs"]
+#[path = "../../src/cli/inspect/log/trace/party.rs"]
 mod party;
-#[path = "../../src/tools/protocols/mod.rs"]
+#[path = "../../src/cli/inspect/protocols/mod.rs"]
 mod protocols;
 #[path = "../../src/runtime/fix/quickfix.rs"]
 mod quickfix;
-#[path = "../../src/data/session_file.rs"]
+#[path = "../../src/cli/data/session_file.rs"]
 mod session_file;
-#[path = "../../src/tools/log/trace/term.rs"]
+#[path = "../../src/cli/inspect/log/trace/term.rs"]
 mod term;
 
 /// Stands in for what `term.rs` imports.

@@ -21,7 +21,7 @@
 
 pub use quorate_client::*;
 #[cfg(feature = "client")]
-pub use quorate_host::client::{
+pub use quorate_sdk::client::{
     deadline::deadline_after,
     events::{ClientEvent, ClientEvents, EVENTS_MAX},
     exit::finish,
@@ -36,7 +36,7 @@ pub use quorate_host::client::{
 };
 
 #[cfg(feature = "client")]
-pub use quorate_host::{
+pub use quorate_sdk::{
     idle::IdleKind,
     security::credential::{Credential, CredentialError},
 };
@@ -65,7 +65,7 @@ pub mod raw {
     pub use quorate_client::raw::*;
 
     #[cfg(feature = "client")]
-    pub use quorate_host::client::{
+    pub use quorate_sdk::client::{
         gateway::UdpGateway,
         reader::{Read, ReadError, UdpReader},
         session::{ConnectOptions, UdpClient},

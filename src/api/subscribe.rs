@@ -4,8 +4,8 @@ pub use crate::frame::output::StreamName;
 pub use crate::subscription::client::SubscribeError;
 pub use crate::subscription::history::Start;
 pub use crate::subscription::position::{PositionError, StreamPosition};
-pub use quorate_host::subscription::async_subscriber::AsyncSubscriber;
-pub use quorate_host::subscription::subscriber::{Message, Subscriber};
+pub use quorate_sdk::subscription::async_subscriber::AsyncSubscriber;
+pub use quorate_sdk::subscription::subscriber::{Message, Subscriber};
 
 /// The SoupBinTCP codec, for a gateway or a client of your own.
 pub mod soup {

@@ -20,25 +20,6 @@ pub use engine::{
 pub use node::control::cluster::membership::{member_json, members_json};
 pub use node::control::{Ended, SourceError};
 pub use node::{Node, NodeError, NodeOptions, state_limits};
-pub use quorate_host::client::file::{ClientConfig, ClientFileError};
-pub use quorate_host::client::gateway::UdpGateway;
-pub use quorate_host::client::reader::{Read, ReadError, UdpReader};
-pub use quorate_host::client::session::{ConnectError, ConnectOptions, UdpClient};
-pub use quorate_host::client::shared::{Client, ClientError, Pending, Untyped};
-pub use quorate_host::environment::{Environment, Host};
-pub use quorate_host::names::{BadEndpoint, Endpoint};
-#[cfg(feature = "main")]
-pub use quorate_host::security::certificates::WebCertificate;
-pub use quorate_host::security::certificates::{
-    Authority, CertificateFileError, Credentials, Trust, trusted, write_certificates,
-};
-pub use quorate_host::security::credential::{Credential, CredentialError};
-pub use quorate_host::security::key_file::{KeyFileError, draw_key, read_keys, write_keys};
-#[cfg(feature = "main")]
-pub use quorate_host::security::key_file::{draw_secret, write_public, write_secret};
-pub use quorate_host::subscription::async_subscriber::AsyncSubscriber;
-pub use quorate_host::subscription::subscriber::{Message, Subscriber};
-pub use quorate_host::{config, environment, idle};
 pub use quorate_ops::admin::channel::{ask_leader, with_the_leader};
 pub use quorate_ops::admin::client::AdminError;
 pub use quorate_ops::admin::socket::{ask, ask_value};
@@ -80,6 +61,25 @@ pub use quorate_ops::telemetry::liveness;
 pub use quorate_ops::telemetry::slow_files::{Held, SlowRecord};
 pub use quorate_ops::telemetry::{counters, event_sink as events, stages};
 pub use quorate_ops::{admin, doctor, terminal};
+pub use quorate_sdk::client::file::{ClientConfig, ClientFileError};
+pub use quorate_sdk::client::gateway::UdpGateway;
+pub use quorate_sdk::client::reader::{Read, ReadError, UdpReader};
+pub use quorate_sdk::client::session::{ConnectError, ConnectOptions, UdpClient};
+pub use quorate_sdk::client::shared::{Client, ClientError, Pending, Untyped};
+pub use quorate_sdk::environment::{Environment, Host};
+pub use quorate_sdk::names::{BadEndpoint, Endpoint};
+#[cfg(feature = "main")]
+pub use quorate_sdk::security::certificates::WebCertificate;
+pub use quorate_sdk::security::certificates::{
+    Authority, CertificateFileError, Credentials, Trust, trusted, write_certificates,
+};
+pub use quorate_sdk::security::credential::{Credential, CredentialError};
+pub use quorate_sdk::security::key_file::{KeyFileError, draw_key, read_keys, write_keys};
+#[cfg(feature = "main")]
+pub use quorate_sdk::security::key_file::{draw_secret, write_public, write_secret};
+pub use quorate_sdk::subscription::async_subscriber::AsyncSubscriber;
+pub use quorate_sdk::subscription::subscriber::{Message, Subscriber};
+pub use quorate_sdk::{config, environment, idle};
 
 #[doc(hidden)]
 pub use self::{

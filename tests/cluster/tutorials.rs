@@ -61,7 +61,7 @@ fn tutorial_shows_the_ledger_example() {
 
 #[test]
 fn raw_service_how_to_works() {
-    Script::default().follow(&page("src/machine/service/guide.md")).run();
+    Script::default().follow(&page("src/engine/machine/service/guide.md")).run();
 }
 
 #[test]

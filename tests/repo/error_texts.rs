@@ -5,11 +5,11 @@ use super::source::{Source, line_of, sources};
 /// The files that have nothing but the text, because a released format carries no more.
 const EXCEPTIONS: &[&str] = &[
     // A FIX counterparty states the number that it expects only in a Logout's text.
-    "src/machine/fix/session/dial.rs",
+    "src/engine/machine/fix/session/dial.rs",
     // The refusals of released nodes.
     "src/ops/admin/protocol/codec.rs",
     // The codec of the notices to subscribers.
-    "src/subscription/notice.rs",
+    "src/engine/subscription/notice.rs",
     // A schema lists its faults as text.
     "src/testing/simulation/audit.rs",
     // `ClientError::NotSent` holds only a text.

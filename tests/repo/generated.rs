@@ -17,7 +17,7 @@ fn status_page_is_current() {
     write_keys(&mut keys, &types, "Status", "", &mut BTreeMap::new());
 
     let mut counters = String::from("| Name | Meaning | Written by |\n|---|---|---|\n");
-    for field in fields(&read("src/base/link/counters.rs"), "\nshared_words! {\n") {
+    for field in fields(&read("src/engine/base/link/counters.rs"), "\nshared_words! {\n") {
         let parts = field.doc.rsplit_once(" (");
         let parts = parts.and_then(|(meaning, rest)| Some((meaning, rest.split_once(')')?.0)));
         let Some((meaning, thread)) = parts else {
@@ -30,7 +30,7 @@ fn status_page_is_current() {
     let page = with_table(&page, "src/ops/admin/status.rs", &keys);
     assert_current(
         "docs/reference/status.md",
-        &with_table(&page, "src/base/link/counters.rs", &counters),
+        &with_table(&page, "src/engine/base/link/counters.rs", &counters),
     );
 }
 
@@ -237,9 +237,9 @@ fn with_commas(number: u64) -> String {
     }
 }
 
-/// The value of `NAME` in `src/base/limits.rs`, or of `END/OF/PATH::NAME`. Durations are in nanoseconds.
+/// The value of `NAME` in `src/engine/base/limits.rs`, or of `END/OF/PATH::NAME`. Durations are in nanoseconds.
 fn constant(paths: &[String], name: &str) -> u64 {
-    let (path, name) = name.split_once("::").unwrap_or(("src/base/limits", name));
+    let (path, name) = name.split_once("::").unwrap_or(("src/engine/base/limits", name));
     let paths: Vec<_> = paths.iter().filter(|file| file.ends_with(&format!("{path}.rs"))).collect();
     assert_eq!(paths.len(), 1, "{path} must name one file: {paths:?}");
     evaluate(&read(paths[0]), name)

@@ -5,11 +5,11 @@ use super::source::sources;
 
 /// Each type, the folder of its `impl` blocks, and its number of methods. Only ever lower a number.
 const LARGE_TYPES: [(&str, &str, usize); 5] = [
-    ("Core", "src/replica", 358),
-    ("Election", "src/control/election", 191),
-    ("Turn", "src/machine/fix", 140),
-    ("Controller", "src/control/controller", 98),
-    ("State", "src/machine/session", 120),
+    ("Core", "src/engine/replica", 358),
+    ("Election", "src/engine/control/election", 191),
+    ("Turn", "src/engine/machine/fix", 140),
+    ("Controller", "src/engine/control/controller", 98),
+    ("State", "src/engine/machine/session", 120),
 ];
 
 /// Counts the functions of the type's inherent `impl` blocks, in formatted code.

@@ -6,19 +6,19 @@ use super::imports::{flatten, imports_in, module_of};
 use super::source::{Source, files, sources};
 
 const FOLDERS: &[&str] = &[
-    "src/base/link",
-    "src/replica",
-    "src/control",
-    "src/journal",
-    "src/stream",
-    "src/edge",
+    "src/engine/base/link",
+    "src/engine/replica",
+    "src/engine/control",
+    "src/engine/journal",
+    "src/engine/transport",
+    "src/engine/handoff",
     "src/sim",
     "src/ops",
     "src/runtime",
     "src/io",
-    "src/client",
-    "src/host",
-    "src/machine/session",
+    "src/engine/client",
+    "src/sdk",
+    "src/engine/machine/session",
 ];
 
 /// The modules whose `compat.rs` only has second paths to public modules.
@@ -88,7 +88,8 @@ fn old_paths_are_not_imported() {
 #[test]
 fn old_modules_and_types_are_found() {
     let compat = Source::of("src/io/compat.rs", "pub use super::net::udp;");
-    let alias = Source::of("src/base/link.rs", "#[doc(hidden)]\npub use self::{Level as Rung};");
+    let alias =
+        Source::of("src/engine/base/link.rs", "#[doc(hidden)]\npub use self::{Level as Rung};");
     let old = [compat, alias].iter().flat_map(old_paths).collect();
     let found = |code| old_imports(&Source::of("src/io/x.rs", code), &old).len();
     assert_eq!(found("use super::udp::Udp;\nuse quorate::link::{Level, Rung};"), 2);

@@ -8,20 +8,20 @@ use super::source::{Source, line_of, sources};
 
 /// The crates and files that may use the operating system.
 const HOST: &[&str] = &[
-    "src/base/system_time.rs",
-    "src/base/text/",
-    "src/cli/",
-    "src/data/",
-    "src/host/",
+    "src/engine/base/system_time.rs",
+    "src/engine/base/text/",
+    "src/cli/program/",
+    "src/cli/data/",
+    "src/sdk/",
     "src/io/",
-    "src/machine/fix/file.rs",
-    "src/machine/testing/",
+    "src/engine/machine/fix/file.rs",
+    "src/engine/machine/testing/",
     "src/main.rs",
     "src/ops/",
     "src/runtime/",
     "src/sim/command.rs",
     "src/testing/",
-    "src/tools/",
+    "src/cli/inspect/",
 ];
 
 /// What only the host's side may name: paths as they stand in code.
@@ -70,7 +70,7 @@ fn unsafe_is_only_in_io_and_the_bindings() {
 
 #[test]
 fn each_rule_finds_what_breaks_it() {
-    let journal = |text: &str| Source::of("src/journal/writer.rs", text);
+    let journal = |text: &str| Source::of("src/engine/journal/writer.rs", text);
     let host = |text: &str| !host_uses(&journal(text)).is_empty();
     assert!(!host("use std::io::{self, Read};\nuse core::net::SocketAddr;"));
     assert!(host("use std::fs;"));
@@ -97,10 +97,10 @@ fn host_uses(source: &Source) -> Vec<String> {
     // The typed layer encodes with serde, and its hash map never exposes its order.
     let exempt = |word: &str| {
         matches!((own, word), ("typed" | "fix", "serde::") | ("typed", "serde_json::" | "HashMap"))
-            || (source.path == "src/machine/typed/key_hasher.rs" && word == "RandomState")
+            || (source.path == "src/engine/machine/typed/key_hasher.rs" && word == "RandomState")
             || (source.path.ends_with("/serde_form.rs") && word == "serde::")
             // Events declare their fields beside their texts. `cargo pure` builds without the fields.
-            || (source.path.starts_with("src/control/event/") && word == "serde_json::")
+            || (source.path.starts_with("src/engine/control/event/") && word == "serde_json::")
     };
     for word in HOST_ONLY.iter().chain(UNORDERED).filter(|word| !exempt(word)) {
         for (at, _) in code.match_indices(word) {

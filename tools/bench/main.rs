@@ -6,14 +6,14 @@ use clap::{Parser, Subcommand};
 use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
-use quorate_tools::bench::{
+use quorate_inspect::bench::{
     distribution, drive, environment, output, page, run_file, stop_on_signal,
 };
 
 /// This and `println!` shadow the standard macros, which panic on a closed pipe (`| head`). A run must
 /// still stop its processes and write its files.
 macro_rules! print {
-    ($($text:tt)*) => { quorate_tools::bench::show(&format!($($text)*)) };
+    ($($text:tt)*) => { quorate_inspect::bench::show(&format!($($text)*)) };
 }
 macro_rules! println {
     ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-pub(crate) use quorate_tools::bench::report::{RATE_REACHED_MIN, Validity, heading, row};
+pub(crate) use quorate_inspect::bench::report::{RATE_REACHED_MIN, Validity, heading, row};
 use serde_json::{Value, json};
 
 use crate::distribution::{PERCENTILES, Unit};

@@ -15,7 +15,7 @@ use quorate::limits::PIPELINE_MAX;
 use quorate::service::{ServiceKind, StreamName};
 use quorate::typed::Schema;
 use quorate::types::Nanos;
-use quorate_tools::codec::Codec;
+use quorate_inspect::codec::Codec;
 use serde_json::{Map, json};
 
 use self::series::Comparison;

@@ -10,7 +10,7 @@ use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, NODES_MAX};
 use quorate::runtime::config::{Idle, RungName, TransportKind, units};
-pub(crate) use quorate_tools::bench::limits::{RATE_MAX, distinct, seconds, within};
+pub(crate) use quorate_inspect::bench::limits::{RATE_MAX, distinct, seconds, within};
 use serde_json::{Map, Value, json};
 
 use crate::fleet::{Fleet, FleetArgs};

@@ -14,7 +14,7 @@ KINDS = ["text", "tool", "runtime", "compat", "service", *GAPS]
 class Exemption:
     place: str
     kind: str
-    # A file or a folder, relative to `src`.
+    # A file or a folder, relative to `src/engine`.
     path: str
     # None stands for every function there.
     function: str | None

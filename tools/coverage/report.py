@@ -7,10 +7,11 @@ from pathlib import Path
 
 from exemptions import GAPS, Exemption
 
-# The decision code, as folders of `src`. A file belongs to the first one that contains it.
+ENGINE = "src/engine"
+# The decision code, as folders of the engine. A file belongs to the first one that contains it.
 PARTS = [
-    "replica", "control", "machine/session", "client", "stream", "subscription",
-    "journal", "edge", "node", "machine", "base",
+    "replica", "control", "machine/session", "client", "transport", "subscription",
+    "journal", "handoff", "assembly", "machine", "base",
 ]  # fmt: skip
 SIGNATURE = re.compile(r"(\s*)(?:pub(?:\([^)]*\))? )?(?:const )?fn (\$?\w+)")
 
@@ -24,7 +25,7 @@ class Function:
 
 @dataclass
 class Source:
-    # Relative to `src`.
+    # Relative to `src/engine`.
     path: str
     part: str
     # How often each line with code ran.
@@ -43,9 +44,9 @@ def function_at(text: list[str], first: int, calls: int) -> Function | None:
 
 def read_source(record: str, root: Path) -> Source | None:
     name = re.search(r"^SF:(.*)$", record, re.MULTILINE)
-    if name is None or not Path(name[1]).is_relative_to(root / "src"):
+    if name is None or not Path(name[1]).is_relative_to(root / ENGINE):
         return None
-    path = str(Path(name[1]).relative_to(root / "src"))
+    path = str(Path(name[1]).relative_to(root / ENGINE))
     part = next((part for part in PARTS if path.startswith(part + "/")), None)
     if part is None:
         return None
@@ -98,7 +99,7 @@ def judge(sources: list[Source], exempt: list[Exemption]) -> bool:
                 continue
             idle[exemption.kind if exemption else "NOT EXEMPT", source.path].append(function.name)
             if exemption is None:
-                problems.append(f"src/{source.path}:{function.lines.start}: no seed ran `{function.name}`")
+                problems.append(f"{ENGINE}/{source.path}:{function.lines.start}: no seed ran `{function.name}`")
             elif exemption.kind not in GAPS:
                 excused[source.path] |= {line for line in function.lines if source.counts.get(line) == 0}
     for stale in (it for it in exempt if it not in needed):

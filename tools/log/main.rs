@@ -34,12 +34,12 @@ use clap::{Parser, Subcommand};
 
 use quorate::cli::failure::Failure;
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
-use quorate_tools::log::{
+use quorate_inspect::log::{
     args, decode, decoder, dump, get, ignored, info, list, parallel, parse, pass, peer, problem,
     render, select, snapshots, trace, walk,
 };
-use quorate_tools::program::{PARSERS, Parsers};
-use quorate_tools::slow;
+use quorate_inspect::program::{PARSERS, Parsers};
+use quorate_inspect::slow;
 
 const GROUPS: Groups = &[
     ("Read entries", &["dump", "tail", "get", "find", "grep", "tui"]),
@@ -87,7 +87,7 @@ struct Cli {
 #[command(defer = true)]
 enum Action {
     #[command(flatten)]
-    Shared(quorate_tools::log::Action),
+    Shared(quorate_inspect::log::Action),
     Tail(tail::Args),
     Grep(grep::Args),
     Stats(stats::Args),

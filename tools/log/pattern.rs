@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate::cli::failure::Failure;
-use quorate_tools::program::Pattern;
+use quorate_inspect::program::Pattern;
 use regex::bytes::{Regex, RegexBuilder};
 
 /// Memory limit of a compiled pattern.

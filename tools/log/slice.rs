@@ -19,7 +19,7 @@ use quorate::runtime::terminal::complain;
 use quorate::text::counted;
 use quorate::text::escape;
 use quorate::types::{CutEpoch, Generation, Position};
-use quorate_tools::log::schema::{Recorded, beside};
+use quorate_inspect::log::schema::{Recorded, beside};
 
 use crate::args::{EVERYTHING, Source};
 use crate::info::header_generation;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::log_files::{Folder, Log};
 use crate::walk::{End, Why};
-use quorate_tools::log::verify::{Args, bad_headers, verify};
+use quorate_inspect::log::verify::{Args, bad_headers, verify};
 
 #[test]
 fn what_leaves_while_the_log_is_read_is_named_once_and_is_no_damage() {

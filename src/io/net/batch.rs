@@ -15,10 +15,10 @@ use super::cipher::{Cipher, OVERHEAD_BYTES};
 use super::udp::NetworkCounters;
 use super::unsent::Unsent;
 use quorate_base::limits::DATAGRAM_BYTES_MAX;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::auth::keys::KeyKind;
-use quorate_stream::transport::datagram::DatagramHeader;
-use quorate_stream::transport::pieces::{PIECES_MAX, Pieces};
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::auth::keys::KeyKind;
+use quorate_transport::stream::datagram::DatagramHeader;
+use quorate_transport::stream::pieces::{PIECES_MAX, Pieces};
 
 /// The most datagrams in one train: `UDP_MAX_SEGMENTS` of the oldest kernels that support GSO.
 pub(super) const TRAIN_DATAGRAMS_MAX: usize = 64;
@@ -285,7 +285,7 @@ mod tests {
     use proptest::prelude::*;
     use quorate_base::limits::DATAGRAM_HEADER_BYTES;
     use quorate_base::types::{GroupId, Leadership};
-    use quorate_stream::transport::datagram::{DatagramKind, FLAG_PADS, FLAG_REPAIR};
+    use quorate_transport::stream::datagram::{DatagramKind, FLAG_PADS, FLAG_REPAIR};
     use zerocopy::FromBytes;
 
     fn header() -> DatagramHeader {

@@ -23,9 +23,11 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use self::key_cache::KeyCache;
 use crate::random::random_u64;
 use quorate_base::types::{GroupId, Nanos, NodeId};
-use quorate_stream::auth::authenticator::KeyRefusal;
-use quorate_stream::auth::keys::{ENCRYPTION_BYTES, KEYS_MAX, Key, KeyKind, Keyring, SECRET_BYTES};
-use quorate_stream::transport::datagram::NODE_NONE;
+use quorate_transport::auth::authenticator::KeyRefusal;
+use quorate_transport::auth::keys::{
+    ENCRYPTION_BYTES, KEYS_MAX, Key, KeyKind, Keyring, SECRET_BYTES,
+};
+use quorate_transport::stream::datagram::NODE_NONE;
 
 /// First two bytes of an encrypted datagram.
 pub const ENVELOPE_MAGIC: [u8; 2] = *b"Qe";

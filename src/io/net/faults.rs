@@ -12,10 +12,10 @@ use std::collections::BinaryHeap;
 use super::error::NetworkError;
 use quorate_base::prng::{Prng, Share};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_stream::auth::keys::ENCRYPTION_BYTES;
-use quorate_stream::transport::datagram::DatagramHeader;
-use quorate_stream::transport::network::{Destination, Network};
-use quorate_stream::transport::path_mtu::JUMBO_SIZES;
+use quorate_transport::auth::keys::ENCRYPTION_BYTES;
+use quorate_transport::stream::datagram::DatagramHeader;
+use quorate_transport::stream::network::{Destination, Network};
+use quorate_transport::stream::path_mtu::JUMBO_SIZES;
 
 /// The most datagrams, and bytes, that can be delayed at once. Further datagrams pass immediately
 /// and are counted.
@@ -341,7 +341,7 @@ impl FaultLayer {
 mod tests {
     use super::*;
     use quorate_base::types::{GroupId, Leadership};
-    use quorate_stream::transport::datagram::DatagramKind;
+    use quorate_transport::stream::datagram::DatagramKind;
 
     /// A network that returns `each` numbered datagrams per poll.
     struct Numbers {

@@ -14,7 +14,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use super::cipher::{ENVELOPE_MAGIC, Envelope};
 use super::udp::NetworkCounters;
 use quorate_base::types::NodeId;
-use quorate_stream::transport::datagram::{DATAGRAM_MAGIC, DatagramHeader};
+use quorate_transport::stream::datagram::{DATAGRAM_MAGIC, DatagramHeader};
 use zerocopy::FromBytes;
 
 /// The size of a buffer, which fits the largest possible UDP payload.
@@ -374,7 +374,7 @@ impl<T> Drop for Heap<T> {
 mod tests {
     use super::*;
     use quorate_base::types::{GroupId, Leadership};
-    use quorate_stream::transport::datagram::DatagramKind;
+    use quorate_transport::stream::datagram::DatagramKind;
     use std::net::UdpSocket;
     use std::os::fd::AsFd;
     use zerocopy::IntoBytes;

@@ -36,16 +36,16 @@ use quorate_base::limits::{
     LANE_WINDOW_BYTES_DEFAULT, NODES_MAX,
 };
 use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
-use quorate_stream::auth::authenticator::{Authenticator, KeyRefusals};
-use quorate_stream::auth::channel_mac::ChannelMac;
-use quorate_stream::channel::loans::Lent;
-use quorate_stream::channel::send::ChannelPath;
-use quorate_stream::transport::datagram::{
+use quorate_transport::auth::authenticator::{Authenticator, KeyRefusals};
+use quorate_transport::auth::channel_mac::ChannelMac;
+use quorate_transport::channel::loans::Lent;
+use quorate_transport::channel::send::ChannelPath;
+use quorate_transport::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, REFUSE_BAD_KEY, RefuseBody,
 };
-use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
-use quorate_stream::transport::path_mtu::JUMBO_SIZES;
-use quorate_stream::transport::pieces::Pieces;
+use quorate_transport::stream::network::{Destination, Network, PathOptions, Recipients};
+use quorate_transport::stream::path_mtu::JUMBO_SIZES;
+use quorate_transport::stream::pieces::Pieces;
 
 /// Least time between two replies to requests with a bad key, in nanoseconds.
 const BAD_KEY_REPLY_NS: u64 = 10 * Nanos::MILLISECOND;

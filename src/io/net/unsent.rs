@@ -3,10 +3,10 @@
 use zerocopy::IntoBytes;
 
 use quorate_base::limits::DATAGRAM_HEADER_BYTES;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::auth::channel_mac::{ChannelMac, Seal};
-use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
-use quorate_stream::transport::pieces::Pieces;
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::auth::channel_mac::{ChannelMac, Seal};
+use quorate_transport::stream::datagram::{DatagramHeader, FLAG_PADS};
+use quorate_transport::stream::pieces::Pieces;
 
 /// The rest of a send.
 pub(crate) struct Unsent<'a> {

@@ -14,8 +14,8 @@ use super::inbox::Inbox;
 use super::rings::{RING_BYTES, Rings};
 use crate::clock::SystemClock;
 use quorate_base::types::Nanos;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::transport::datagram::{DatagramHeader, FLAG_LANE};
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::stream::datagram::{DatagramHeader, FLAG_LANE};
 
 /// How often a polling client looks at its sockets while it has rings or awaits an answer to its offer.
 const CHECK_NS: u64 = 500 * Nanos::MICROSECOND;

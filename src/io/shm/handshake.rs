@@ -24,7 +24,7 @@ use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use crate::random::random_u64;
-use quorate_stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
+use quorate_transport::stream::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Identifies an offer, and the version of the handshake and of the rings.
 const MAGIC: [u8; 6] = *b"Qring1";

@@ -7,8 +7,8 @@ use zerocopy::FromBytes;
 
 use super::rings::{Corrupt, RING_BYTES, Rings};
 use quorate_base::limits::DATAGRAM_BYTES_MAX;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::transport::datagram::{DatagramHeader, FLAG_LANE};
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::stream::datagram::{DatagramHeader, FLAG_LANE};
 
 /// The most datagrams in one batch.
 const DATAGRAMS_MAX: usize = 256;

@@ -10,8 +10,8 @@ use super::inbox::Inbox;
 use super::rings::Rings;
 use quorate_base::link::Wake;
 use quorate_base::types::GroupId;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::transport::datagram::{DatagramKind, parse};
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::stream::datagram::{DatagramKind, parse};
 
 /// Empty polls after which a ring is no longer scanned, until its client rings the doorbell or is sent something.
 pub(super) const IDLE_POLLS: u32 = 4096;

@@ -16,8 +16,8 @@ use zerocopy::IntoBytes;
 use crate::net::udp::NetworkCounters;
 use crate::net::unsent::Unsent;
 use quorate_base::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN};
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::transport::datagram::DatagramHeader;
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::stream::datagram::DatagramHeader;
 
 /// Capacity of each ring: twice a channel's window.
 pub(super) const RING_BYTES: usize = 128 * 1024;

@@ -18,10 +18,10 @@ use crate::wake::{Woke, parking};
 use quorate_base::limits::DATAGRAM_BYTES_MAX;
 use quorate_base::link::NoWake;
 use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
-use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
-use quorate_stream::transport::network::{Destination, Network};
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
+use quorate_transport::stream::network::{Destination, Network};
 
 const GROUP: GroupId = GroupId(7);
 const LANE: [u8; 16] = [1; 16];

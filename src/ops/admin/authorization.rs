@@ -9,8 +9,8 @@ use crate::telemetry::event_sink::EventSink;
 use quorate_base::limits::WHO_BYTES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::Nanos;
-use quorate_host::config::AccessSettings;
 use quorate_io::net::peer::{Peer, group_number, user_number};
+use quorate_sdk::config::AccessSettings;
 
 /// The user id of root.
 const ROOT: u32 = 0;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::members::Member;
 use super::sites::Site;
 use super::status::{Restart, Role, Status, VoterStatus};
-use quorate_host::security::certificates::EXPIRY_WARNING;
+use quorate_sdk::security::certificates::EXPIRY_WARNING;
 
 /// The whole group, as one node sees it.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]

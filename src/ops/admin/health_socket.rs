@@ -13,7 +13,7 @@ use serde_json::json;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::vitals::Vitals;
-use quorate_host::config::Settings;
+use quorate_sdk::config::Settings;
 
 const BACKLOG: i32 = 64;
 /// Bounds the rate of answers, and of retries while the process is out of file descriptors.

@@ -6,8 +6,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole, Solo};
-use quorate_host::config::priority;
-use quorate_host::names::Endpoint;
+use quorate_sdk::config::priority;
+use quorate_sdk::names::Endpoint;
 
 /// The answer to `members`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -6,8 +6,8 @@ use serde::Deserialize;
 
 use super::operators::{Operator, SECRET_DIGITS, is_hex};
 use quorate_base::text::escape;
-use quorate_host::security::certificates::{ContentError, Trust};
-use quorate_host::security::key_file::{
+use quorate_sdk::security::certificates::{ContentError, Trust};
+use quorate_sdk::security::key_file::{
     KeyFileError, behind_links, read_secret, toml_problem, write_secret,
 };
 
@@ -105,7 +105,7 @@ mod tests {
     use super::super::authorization::Role;
     use super::*;
     use quorate_base::types::GroupId;
-    use quorate_host::security::certificates::Authority;
+    use quorate_sdk::security::certificates::Authority;
 
     #[test]
     fn file_is_read_back_and_errors_quote_no_secret() {

@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use super::authorization::{Role, UnknownRole};
 use quorate_base::frame::output::{IdentityName, NameError};
 use quorate_base::text::escape;
-use quorate_host::config::Settings;
-use quorate_host::security::key_file::{KeyFileError, read_protected};
+use quorate_sdk::config::Settings;
+use quorate_sdk::security::key_file::{KeyFileError, read_protected};
 
 /// Hexadecimal digits of a secret, and of its hash.
 pub(crate) const SECRET_DIGITS: usize = 64;
@@ -285,7 +285,7 @@ fn parse_line(words: &[&str]) -> Result<Operator, LineError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_host::security::key_file::write_secret;
+    use quorate_sdk::security::key_file::write_secret;
 
     #[test]
     fn only_a_listed_secret_authenticates() {

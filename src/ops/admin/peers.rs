@@ -7,9 +7,9 @@ use super::client::AdminClient;
 use super::members::{Member, Members};
 use super::protocol::Request;
 use quorate_base::types::NodeId;
-use quorate_host::config::{MemberSettings, Settings};
-use quorate_host::names::{Endpoint, Names};
-use quorate_host::security::certificates::members::RunningMembers;
+use quorate_sdk::config::{MemberSettings, Settings};
+use quorate_sdk::names::{Endpoint, Names};
+use quorate_sdk::security::certificates::members::RunningMembers;
 
 /// How long [`resolve`] starts new waits for slow DNS lookups.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);

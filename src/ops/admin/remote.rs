@@ -27,9 +27,9 @@ use super::protocol::{HTTP_PATH, NODE_PROTOCOL, Refusal, Request, Route, codec};
 use super::socket::REQUEST_BYTES_MAX;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
-use quorate_host::client::dialer::HEAD_START_NS;
-use quorate_host::names::{BadEndpoint, Endpoint};
-use quorate_host::security::certificates::explain;
+use quorate_sdk::client::dialer::HEAD_START_NS;
+use quorate_sdk::names::{BadEndpoint, Endpoint};
+use quorate_sdk::security::certificates::explain;
 
 /// The time for one command, including a new connection.
 const TIMEOUT: Duration = Duration::from_secs(10);

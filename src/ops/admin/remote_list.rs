@@ -22,7 +22,7 @@ use super::remote::{RemoteNode, is_change, outcome_unknown};
 use crate::terminal::complain;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
-use quorate_host::client::dialer::overtaken;
+use quorate_sdk::client::dialer::overtaken;
 
 /// The time that a node has to give its status.
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(3);

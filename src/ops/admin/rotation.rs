@@ -4,8 +4,8 @@ use core::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use quorate_host::security::certificates::renewal::Holdings;
-use quorate_stream::auth::rotation::Phase;
+use quorate_sdk::security::certificates::renewal::Holdings;
+use quorate_transport::auth::rotation::Phase;
 
 /// `docs/reference/status.md` describes the keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]

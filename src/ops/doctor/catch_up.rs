@@ -14,7 +14,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::probe::Failure;
 use quorate_base::types::NodeId;
-use quorate_host::security::certificates::{Credentials, explain};
+use quorate_sdk::security::certificates::{Credentials, explain};
 
 /// A node closes a connection from an unlisted address within this time, plus one round trip.
 const CLOSE_WAIT: Duration = Duration::from_millis(200);

@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::report::Check;
-use quorate_host::config::Settings;
 use quorate_io::disk::files::LOCK_NAME;
+use quorate_sdk::config::Settings;
 
 const NAME: &str = "CPU quota";
 const FIX: &str = "remove the limit (systemd: CPUQuota=, Docker: --cpus, Kubernetes: limits.cpu), and assign whole CPUs instead";

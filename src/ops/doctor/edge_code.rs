@@ -5,7 +5,7 @@ use crate::admin::channel::AdminChannel;
 use crate::admin::protocol::edges::{Edge, Edges, failing_text};
 use crate::admin::protocol::views::read_or_default;
 use crate::admin::protocol::{Request, Route};
-use quorate_host::config::Settings;
+use quorate_sdk::config::Settings;
 
 const NAME: &str = "edge code";
 const MODULES: &str = "modules";

@@ -10,12 +10,12 @@ use super::report::{Check, Verdict};
 use crate::admin::peers::Peer;
 use crate::admin::socket::{ask, ask_value};
 use crate::admin::status::Status;
-use quorate_host::config::Settings;
-use quorate_host::security::certificates::{Credentials, EXPIRY_WARNING, date};
-use quorate_host::security::key_file::read_keys;
-use quorate_host::subscription::capacity::Capacity;
 use quorate_io::net::port::{self, Protocol};
-use quorate_stream::auth::keys::{KeyKind, Keyring};
+use quorate_sdk::config::Settings;
+use quorate_sdk::security::certificates::{Credentials, EXPIRY_WARNING, date};
+use quorate_sdk::security::key_file::read_keys;
+use quorate_sdk::subscription::capacity::Capacity;
+use quorate_transport::auth::keys::{KeyKind, Keyring};
 
 /// The host checks that can cause packet loss or stop a node. The others only affect latency.
 const ESSENTIAL: [&str; 3] = ["receive buffers", "send buffers", "open files"];

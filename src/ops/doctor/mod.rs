@@ -31,8 +31,8 @@ pub use self::report::{Check, Report, Verdict};
 pub use self::responder::{NodeState, Responder};
 use self::survey::Survey;
 use crate::admin::peers;
-use quorate_host::config::{Settings, TransportKind};
 use quorate_io::clock_sync::ClockSync;
+use quorate_sdk::config::{Settings, TransportKind};
 
 /// Options of [`examine`].
 #[derive(Clone, PartialEq, Eq, Debug)]

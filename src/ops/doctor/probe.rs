@@ -20,12 +20,12 @@ use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
 use quorate_io::net::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypted};
 use quorate_io::net::multicast::MulticastSettings;
 use quorate_io::net::probe_socket;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
-use quorate_stream::channel::local_read::{
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_transport::channel::local_read::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody,
 };
-use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, parse};
 
 /// Interval at which an unanswered probe is repeated.
 const RESEND: Duration = Duration::from_millis(200);

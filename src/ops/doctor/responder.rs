@@ -7,8 +7,8 @@ use zerocopy::IntoBytes;
 use super::wire::{Answer, NodeInfo, Request};
 use super::{multicast_group, wall_clock_ns};
 use quorate_base::types::{GroupId, Nanos, NodeId};
-use quorate_host::config::Settings;
-use quorate_stream::auth::keys::Keyring;
+use quorate_sdk::config::Settings;
+use quorate_transport::auth::keys::Keyring;
 
 /// Limits per second. Replies to forged, unreachable addresses wait for ARP in the send buffer of
 /// the control socket, and must not crowd out election messages.

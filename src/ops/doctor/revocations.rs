@@ -7,7 +7,7 @@ use crate::edge::api::admin::{LocationCaller, LocationError};
 use crate::edge::api::fields::FREE_REVOCATIONS;
 use crate::edge::api::views::{Clients, LocationList, view};
 use quorate_base::limits::LOCATION_REVOKED_MAX;
-use quorate_host::config::Settings;
+use quorate_sdk::config::Settings;
 
 const NAME: &str = "revoked clients";
 const NEARLY_FULL: usize = 20;

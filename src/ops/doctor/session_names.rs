@@ -4,7 +4,7 @@ use super::report::Check;
 use crate::admin::client::AdminClient;
 use crate::admin::session_names::{CHOOSE_EXPIRY, INHERITED_FORGET, RESOLVE_SUSPENDED};
 use crate::admin::status::{Control, Status};
-use quorate_host::config::Settings;
+use quorate_sdk::config::Settings;
 
 const NAME: &str = "session names";
 

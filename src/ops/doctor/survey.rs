@@ -14,13 +14,13 @@ use crate::admin::members::Members;
 use crate::admin::peers::Peer;
 use crate::admin::protocol::Request;
 use quorate_base::types::NodeId;
-use quorate_host::config::{Settings, TransportKind};
-use quorate_host::environment::udp::udp_settings;
-use quorate_host::security::certificates::Credentials;
 use quorate_io::disk::custom_transport;
 use quorate_io::net::interface::interfaces;
 use quorate_io::net::probe_socket;
 use quorate_io::net::udp::Transport;
+use quorate_sdk::config::{Settings, TransportKind};
+use quorate_sdk::environment::udp::udp_settings;
+use quorate_sdk::security::certificates::Credentials;
 
 /// One run of the network checks.
 pub(super) struct Survey<'a> {

@@ -6,7 +6,7 @@ use crate::admin::members::Members;
 use crate::admin::protocol::Request;
 use crate::admin::status::{Histories, Status};
 use quorate_base::frame::levels::Capability;
-use quorate_host::config::Settings;
+use quorate_sdk::config::Settings;
 
 /// The checks that need the running local node.
 pub(super) fn checks(settings: &Settings) -> impl Iterator<Item = Check> {

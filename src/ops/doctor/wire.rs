@@ -12,8 +12,8 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use quorate_base::frame::members::MemberAddress;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{GroupId, NodeId};
-use quorate_stream::auth::keys::{Encryption, Key, KeyKind, Keyring, TAG_BYTES};
-use quorate_stream::transport::datagram::NODE_NONE;
+use quorate_transport::auth::keys::{Encryption, Key, KeyKind, Keyring, TAG_BYTES};
+use quorate_transport::stream::datagram::NODE_NONE;
 
 /// Magic, version and kind.
 const REQUEST_PREFIX: [u8; 4] = [b'Q', b'd', 1, 1];

@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 use std::time::SystemTime;
 
-use quorate_edge::CertificateProblem;
-use quorate_host::security::certificates::WebCertificate;
+use quorate_handoff::CertificateProblem;
+use quorate_sdk::security::certificates::WebCertificate;
 
 /// The best end of any handshake with one certificate. A stranger's rejection thus cannot outweigh a panel that works.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]

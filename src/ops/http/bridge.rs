@@ -27,9 +27,9 @@ use crate::telemetry::subscribers::{Measured, Roster};
 use quorate_base::frame::locations::Assigned;
 use quorate_base::frame::output::StreamName;
 use quorate_base::link::Wake;
-use quorate_host::security::certificates::Credentials;
 use quorate_machine::service::IdentityName;
 use quorate_machine::service::fix_acceptor::Row;
+use quorate_sdk::security::certificates::Credentials;
 
 /// Jobs that wait for the control thread.
 const JOBS_MAX: usize = 64;

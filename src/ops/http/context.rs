@@ -6,8 +6,8 @@ use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
 use crate::admin::status::Identity;
-use quorate_host::config::Settings;
-use quorate_host::config::http::HttpSettings;
+use quorate_sdk::config::Settings;
+use quorate_sdk::config::http::HttpSettings;
 
 /// Lives on the server's only thread, so a handler's state can be a `RefCell` here.
 pub(crate) struct Context {

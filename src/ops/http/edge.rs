@@ -21,7 +21,7 @@ use super::tls::Certificates;
 use crate::edge::agent::{EdgeOptions, run_with_panels};
 use crate::edge::net::panels::PanelPort;
 use quorate_base::types::NodeId;
-use quorate_host::names::Endpoint;
+use quorate_sdk::names::Endpoint;
 
 /// Runs an edge as `run_edge` does, and also serves browser panels over HTTPS at `address`.
 ///

@@ -22,10 +22,10 @@ use super::probes::MetricsCache;
 use super::tls::Certificates;
 use crate::admin::status::Identity;
 use crate::admin::vitals::Vitals;
-use quorate_host::config::Settings;
-use quorate_host::environment::error::NodeError;
-use quorate_host::security::certificates::Credentials;
 use quorate_io::process::background;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::error::NodeError;
+use quorate_sdk::security::certificates::Credentials;
 
 /// One more connection evicts another, so idle clients cannot lock out a probe.
 const CONNECTIONS_MAX: usize = 256;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::bridge::{Bridge, Report};
 use crate::admin::protocol::NODE_PROTOCOL;
 use crate::telemetry::event_sink::EventSink;
-use quorate_host::security::certificates::{
+use quorate_sdk::security::certificates::{
     CertificateFileError, WebCertificate, WebCertificateError,
 };
 

@@ -17,7 +17,7 @@ use quorate_base::types::{Generation, NodeId, Position, Sequence};
 use quorate_control::event::fields::object;
 use quorate_journal::snapshot::Stamp;
 use quorate_machine::service::Rejection;
-use quorate_stream::transport::path_mtu::setting_for;
+use quorate_transport::stream::path_mtu::setting_for;
 
 /// A field that holds the text of a value.
 type Text<'a> = &'a dyn Display;

@@ -21,10 +21,10 @@ use quorate_control::event::Event;
 pub use quorate_control::event::fields::loss_json;
 pub use quorate_control::event_code::{EventCode, EventInfo, Severity};
 use quorate_control::repair::RepairEvent;
-use quorate_host::config::Settings;
-use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter};
 use quorate_io::disk::host_files;
 use quorate_journal::sync::loss::Uncounted;
+use quorate_sdk::config::Settings;
+use quorate_sdk::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
 /// The event file in a data directory.
 pub const EVENTS_NAME: &str = host_files::EVENTS_NAME;

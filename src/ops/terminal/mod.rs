@@ -24,7 +24,7 @@ use quorate_io::process::screen::rows;
 #[cfg(feature = "main")]
 #[doc(hidden)]
 pub use self::version::{Sources, commit, own_version, set_own_version};
-use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter};
+use quorate_sdk::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
 /// Runs `body` with a buffered stdout and returns its exit code. A closed pipe (`| head`) is not an
 /// error.

@@ -9,12 +9,12 @@ use super::election::ELECTION_TIMEOUT;
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::text::escape;
 use quorate_base::types::{NodeId, Position, Sequence};
-use quorate_host::environment::Environment;
-use quorate_host::names::Endpoint;
 use quorate_ops::admin::client::{AdminClient, AdminError};
 use quorate_ops::admin::members::Members;
 use quorate_ops::admin::protocol::{Addresses, MemberAction, Request, Setting};
 use quorate_ops::admin::upgrade::UpgradeStatus;
+use quorate_sdk::environment::Environment;
+use quorate_sdk::names::Endpoint;
 
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::Engine;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_client::{Client, ClientState, Outcome, Refusal, Request};
-use quorate_host::client::session::{ConnectError, Executed, UdpClient};
-use quorate_host::environment::{Environment, LiveNetwork};
+use quorate_sdk::client::session::{ConnectError, Executed, UdpClient};
+use quorate_sdk::environment::{Environment, LiveNetwork};
 
 /// A session that has been idle this long is replaced, because the cluster may be about to expire it.
 const STALE_NS: u64 = 5 * Nanos::SECOND;

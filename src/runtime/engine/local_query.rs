@@ -4,9 +4,9 @@ use std::sync::PoisonError;
 
 use super::Engine;
 use quorate_client::ReadConsistency;
-use quorate_host::client::reader::{Read, ReadError, UdpReader};
-use quorate_host::client::session::ConnectOptions;
-use quorate_host::environment::Environment;
+use quorate_sdk::client::reader::{Read, ReadError, UdpReader};
+use quorate_sdk::client::session::ConnectOptions;
+use quorate_sdk::environment::Environment;
 
 impl<E: Environment> Engine<E> {
     /// Queries this node's copy of the service, whether or not the node is the leader. `demand`

@@ -37,17 +37,17 @@ use crate::node::control::Ended;
 use quorate_base::link::{CoreRole, EventReceiver, SharedWords, outlet};
 use quorate_base::types::{Leadership, Nanos, NodeId, Position, Sequence};
 use quorate_control::event::Event;
-use quorate_host::client::reader::UdpReader;
-pub use quorate_host::client::session::Executed;
-use quorate_host::client::session::{ConnectError, ConnectOptions, UdpClient};
-use quorate_host::config::{ConfigBuilder, ConfigErrors, Settings};
-use quorate_host::environment::{Environment, Host, Transport};
 use quorate_io::memory::hot_tier::Cleanup;
 use quorate_journal::recovery::AcceptedLoss;
 use quorate_machine::service::{Role, Service};
 use quorate_machine::typed::Message;
 use quorate_ops::edge::supervisor::OwnModules;
 use quorate_ops::telemetry::event_sink::NodeEvent;
+use quorate_sdk::client::reader::UdpReader;
+pub use quorate_sdk::client::session::Executed;
+use quorate_sdk::client::session::{ConnectError, ConnectOptions, UdpClient};
+use quorate_sdk::config::{ConfigBuilder, ConfigErrors, Settings};
+use quorate_sdk::environment::{Environment, Host, Transport};
 
 /// Maximum number of unread events in [`Engine::events`]. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;

@@ -8,13 +8,13 @@ use super::{EngineError, StartOptions};
 use crate::erased::AnyEnvironment;
 use crate::node::NodeError;
 use quorate_base::types::GroupId;
-use quorate_host::config::{
-    Bootstrap, BootstrapMember, ConfigBuilder, Origin, Settings, TransportKind, Value,
-};
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::ownership::Owner;
 use quorate_journal::Disk;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
+use quorate_sdk::config::{
+    Bootstrap, BootstrapMember, ConfigBuilder, Origin, Settings, TransportKind, Value,
+};
 
 /// The name of the configuration file in an engine's directory.
 pub const ENGINE_FILE: &str = "engine.toml";

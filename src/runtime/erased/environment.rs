@@ -9,15 +9,15 @@ use std::sync::Arc;
 use super::{AnyDisk, AnyHotTier};
 use quorate_base::link::{Shared, Wake};
 use quorate_base::types::GroupId;
-use quorate_host::config::{BootstrapMember, Settings};
-use quorate_host::environment::error::NodeError;
-use quorate_host::environment::{
-    CatchUpNet, ControlNetwork, Environment, LiveNetwork, Storage, Transport, UdpControl,
-};
 use quorate_io::disk::files::FileDisk;
 use quorate_io::net::udp::UdpNetwork;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::transport::network::{Network, PathOptions};
+use quorate_sdk::config::{BootstrapMember, Settings};
+use quorate_sdk::environment::error::NodeError;
+use quorate_sdk::environment::{
+    CatchUpNet, ControlNetwork, Environment, LiveNetwork, Storage, Transport, UdpControl,
+};
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::stream::network::{Network, PathOptions};
 
 type Descriptors<'a> = Box<dyn Iterator<Item = BorrowedFd<'a>> + 'a>;
 type Opened<T> = Result<T, NodeError>;

@@ -27,7 +27,7 @@ mod storage;
 
 use core::any::Any;
 
-use quorate_host::environment::Host;
+use quorate_sdk::environment::Host;
 
 pub(crate) use self::environment::{AnyControl, AnyEnvironment, AnyNetwork};
 pub use self::service::AnyService;

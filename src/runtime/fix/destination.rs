@@ -15,14 +15,14 @@ use super::Result;
 use super::config::{Counterparty, GatewayConfig};
 use super::dialects::OneOrMore;
 use quorate_base::text::escape::quoted;
-use quorate_host::security::certificates::counterparty::SetupError;
-use quorate_host::security::certificates::dialled::client_config;
-use quorate_host::security::certificates::explain;
 use quorate_machine::fix::additions::{Additions, OWN_TAGS, ROUTING_TAGS};
 use quorate_machine::fix::input::is_session_message;
 use quorate_machine::fix::outlet::is_new_order;
 use quorate_machine::fix::terms::{DialTerms, KIND_BYTES_MAX, LineTerms, Terms};
 use quorate_machine::fix::{Version, tag};
+use quorate_sdk::security::certificates::counterparty::SetupError;
+use quorate_sdk::security::certificates::dialled::client_config;
+use quorate_sdk::security::certificates::explain;
 
 const ADDRESSES_MAX: usize = 16;
 const CANCEL_TYPES_MAX: usize = 16;

@@ -21,9 +21,9 @@ use super::shared::Shared;
 use super::socket::Socket;
 use super::timetable::Timetable;
 use super::{Result, TICK, wall_time};
-use quorate_host::security::credential::Credential;
 use quorate_machine::fix::additions::LogonHook;
 use quorate_ops::telemetry::event_sink::EventCode;
+use quorate_sdk::security::credential::Credential;
 
 /// A connection that ends sooner counts as a failed attempt, so that the pauses keep growing.
 const STABLE: Duration = Duration::from_secs(10);

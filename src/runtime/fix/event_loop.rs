@@ -19,10 +19,10 @@ use super::shared::Shared;
 use super::turn::{Next, Turn};
 use super::uplink::Uplink;
 use quorate_base::types::Nanos;
-use quorate_host::environment::LiveNetwork;
-use quorate_host::subscription::hub::{HUB, Hub};
 use quorate_io::clock::SystemClock;
 use quorate_io::wake::{Parker, Waker, parking};
+use quorate_sdk::environment::LiveNetwork;
+use quorate_sdk::subscription::hub::{HUB, Hub};
 
 /// The wait for [`Next::Soon`].
 const SOON_NS: u64 = 2 * Nanos::MILLISECOND;

@@ -11,11 +11,11 @@ use super::report::Counters;
 use super::roster::{Account, Member, Roster};
 use super::shared::Shared;
 use quorate_base::types::{Nanos, Sequence, Timestamp};
-use quorate_host::security::credential::Credential;
 use quorate_machine::fix::dialect::Dialect;
 use quorate_machine::fix::input::Purge;
 use quorate_machine::fix::record::Route;
 use quorate_ops::telemetry::event_sink::EventCode;
+use quorate_sdk::security::credential::Credential;
 
 const CONNECTIONS_PER_COUNTERPARTY_MAX: u64 = 16;
 

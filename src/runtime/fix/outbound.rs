@@ -11,11 +11,11 @@ use super::socket::Socket;
 use super::turn::{Next, Turn};
 use super::{Result, TICK_NS, wall_time};
 use quorate_base::types::{Generation, Nanos, NodeId, Sequence, SessionId, Timestamp};
-use quorate_host::subscription::hub::Tap;
 use quorate_machine::fix::record::{Instruction, Stored};
 use quorate_machine::fix::resend::Resend;
 use quorate_machine::fix::wire::restamp;
 use quorate_ops::telemetry::event_sink::EventCode;
+use quorate_sdk::subscription::hub::Tap;
 use quorate_subscription::client::SubscribeError;
 use quorate_subscription::history::{Claim, Start};
 

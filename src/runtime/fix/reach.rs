@@ -9,11 +9,11 @@ use super::config::{Counterparty, GatewayConfig};
 use super::shared::Shared;
 use super::{Result, TICK};
 use quorate_base::types::Nanos;
-use quorate_host::security::credential::Credential;
-use quorate_host::subscription::subscriber::Subscriber;
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::StreamName;
 use quorate_ops::telemetry::event_sink::EventCode;
+use quorate_sdk::security::credential::Credential;
+use quorate_sdk::subscription::subscriber::Subscriber;
 use quorate_subscription::history::Start;
 
 /// One counterparty's bad credential must not close the port for the others.

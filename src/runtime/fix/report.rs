@@ -9,9 +9,9 @@ use super::config::GatewayConfig;
 use super::wall_time;
 use quorate_base::text::escape;
 use quorate_base::types::Nanos;
-use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter};
 use quorate_ops::telemetry::event_sink::EventCode;
 use quorate_ops::terminal::{journal_prefix, stderr_writer};
+use quorate_sdk::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
 /// Further refusals are only counted, so that strangers cannot flood the log.
 const REFUSAL_EVENTS_PER_SECOND: u64 = 20;

@@ -7,10 +7,10 @@ use super::config::{Counterparty, GatewayConfig};
 use super::dialects::Dialects;
 use super::report::Counters;
 use super::tls;
-use quorate_host::security::credential::Credential;
 use quorate_machine::fix::file::GatewayError;
 use quorate_machine::fix::throttle::Throttle;
 use quorate_machine::service::IdentityName;
+use quorate_sdk::security::credential::Credential;
 
 /// Settings that have passed their checks. A connection keeps the roster of its Logon.
 pub(super) struct Roster {

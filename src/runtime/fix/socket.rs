@@ -11,7 +11,7 @@ use rustls::pki_types::CertificateDer;
 use socket2::SockRef;
 
 use super::Result;
-use quorate_host::environment::tls::{TlsFault, TlsStream};
+use quorate_sdk::environment::tls::{TlsFault, TlsStream};
 
 #[derive(Debug, thiserror::Error)]
 #[error("the counterparty closed the connection")]

@@ -13,10 +13,10 @@ use super::shared::Shared;
 use super::socket::{HungUp, Socket};
 use super::{Result, tls, wall_time};
 use quorate_base::text::escape::quoted;
-use quorate_host::security::credential::Credential;
 use quorate_machine::fix::input::Received;
 use quorate_machine::fix::wire::find_field;
 use quorate_machine::fix::{Frame, tag};
+use quorate_sdk::security::credential::Credential;
 
 pub(super) struct Stranger {
     pub(super) socket: Socket,

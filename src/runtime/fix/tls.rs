@@ -6,10 +6,10 @@ use rustls::ServerConfig;
 
 use super::config::{Counterparty, GatewayConfig};
 use super::socket::Socket;
-use quorate_host::security::certificates::counterparty::{
+use quorate_machine::fix::file::GatewayError;
+use quorate_sdk::security::certificates::counterparty::{
     self, ClientRejection, Expected, SetupError,
 };
-use quorate_machine::fix::file::GatewayError;
 
 const NO_TLS: &str = "the gateway has no certificate, so it does not use TLS";
 

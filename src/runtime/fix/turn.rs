@@ -8,7 +8,7 @@ use mio::Registry;
 use super::roster::Roster;
 use super::uplink::Uplink;
 use quorate_base::types::Nanos;
-use quorate_host::subscription::hub::Hub;
+use quorate_sdk::subscription::hub::Hub;
 
 pub(super) struct Turn<'a> {
     pub(super) uplink: &'a mut Uplink,

@@ -13,10 +13,10 @@ use super::shared::Shared;
 use super::{Result, TICK, TICK_NS};
 use quorate_base::types::Nanos;
 use quorate_client::{ClientState, SessionEvent, SessionKey, SessionOptions, SessionTicket};
-use quorate_host::client::file::ClientConfig;
-use quorate_host::client::gateway::{UdpGateway, channel_settings};
-use quorate_host::client::session::ConnectError;
 use quorate_ops::telemetry::event_sink::EventCode;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::gateway::{UdpGateway, channel_settings};
+use quorate_sdk::client::session::ConnectError;
 
 pub(super) struct Uplink {
     pub(super) host: UdpGateway,

@@ -34,14 +34,14 @@ pub use crate::node::control::cluster::address_book::MARKER_NAMES;
 use quorate_base::link::{EventSender, Shared, SharedWords};
 use quorate_base::types::{Generation, Leadership, Term};
 use quorate_control::event::Event;
-use quorate_host::config::Settings;
-pub use quorate_host::environment::error::NodeError;
-use quorate_host::environment::{Environment, Host};
 use quorate_io::disk::files::FileDisk;
 use quorate_io::memory::hot_tier::{Cleanup, free_default_tier};
 use quorate_machine::service::Service;
 use quorate_ops::edge::supervisor::OwnModules;
 use quorate_ops::telemetry::event_sink::NodeEvent;
+use quorate_sdk::config::Settings;
+pub use quorate_sdk::environment::error::NodeError;
+use quorate_sdk::environment::{Environment, Host};
 
 /// Options for starting a node, in addition to its configuration.
 #[derive(Clone, Debug, Default)]

@@ -4,16 +4,16 @@ use core::hint::black_box;
 
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::types::Sequence;
-use quorate_host::client::output_port::{Password, key_password, key_user};
-use quorate_host::security::directory::{Directory, Login};
 use quorate_journal::output::OutputReader;
-use quorate_stream::auth::keys::{KeyKind, Keyring};
+use quorate_sdk::client::output_port::{Password, key_password, key_user};
+use quorate_sdk::security::directory::{Directory, Login};
 use quorate_subscription::delivery::Rights;
 use quorate_subscription::history::Claim;
 use quorate_subscription::notice::{Reason, Refusal};
 use quorate_subscription::server::{Connection, Request};
 use quorate_subscription::sessions::{self, Reader};
 use quorate_subscription::soup::PASSWORD_BYTES;
+use quorate_transport::auth::keys::{KeyKind, Keyring};
 
 /// The passwords of a node's keys. `None` if the group has no keys, and so trusts its network.
 #[derive(Clone, PartialEq, Eq)]

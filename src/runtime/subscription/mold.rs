@@ -11,10 +11,10 @@ use socket2::SockRef;
 
 use super::state::Counters;
 use quorate_base::types::{Generation, Nanos};
-use quorate_host::config::TransportSettings;
-use quorate_host::config::subscription::MoldSettings;
 use quorate_io::net::interface;
 use quorate_journal::output::{Cursor, OutputReader, ReadError};
+use quorate_sdk::config::TransportSettings;
+use quorate_sdk::config::subscription::MoldSettings;
 use quorate_subscription::currency::Currency;
 use quorate_subscription::history::NOT_STARTED;
 use quorate_subscription::login::stream_view;

@@ -7,8 +7,8 @@ use mio::Token;
 
 use super::access::{Access, User};
 use quorate_base::types::Nanos;
-use quorate_host::environment::socket::Socket;
 use quorate_journal::output::OutputReader;
+use quorate_sdk::environment::socket::Socket;
 use quorate_subscription::delivery::Subscription;
 use quorate_subscription::notice::Refusal;
 use quorate_subscription::server::Connection;

@@ -12,7 +12,7 @@ use std::thread::{self, JoinHandle};
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::text::escape;
 use quorate_base::types::{Generation, Timestamp};
-use quorate_host::security::directory::Login;
+use quorate_sdk::security::directory::Login;
 
 /// Every release ignores a dot file in the data directory.
 const NAME: &str = ".subscribers";

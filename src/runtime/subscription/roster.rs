@@ -6,7 +6,7 @@ use super::state::SharedState;
 use quorate_base::types::Nanos;
 use quorate_journal::output::OutputReader;
 use quorate_ops::telemetry::subscribers::{Listed, Roster};
-use quorate_stream::auth::keys::KeyKind;
+use quorate_transport::auth::keys::KeyKind;
 
 /// Renews the list once a second.
 pub(super) fn publish<'a>(

@@ -27,6 +27,7 @@ use crate::host::machine::{Alone, GROUP, Machine, Part};
 use crate::workload::client::{ClientResult, Ended};
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
+use quorate_assembly::settings::voter_status;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::generations::Discarded;
@@ -43,7 +44,6 @@ use quorate_journal::recovery::{
     RecoveryError, TruncationError, cut_by_hand, give_up_all, recover,
 };
 use quorate_journal::state::node_state::{NodeState, NodeStateStore};
-use quorate_node::settings::voter_status;
 use quorate_replica::{Observation, RoleState};
 
 /// Additional commands that each client may send before the loss, and again after it.

@@ -28,8 +28,8 @@ use quorate_replica::RoleState;
 use quorate_replica::clients::identities::IdentityLink;
 use quorate_replica::clients::key_census::KeyCensus;
 use quorate_replica::clients::names::NameLink;
-use quorate_stream::auth::identity_keys::IdentityKeys;
-use quorate_stream::auth::proof::{Issuers, Prover, Secret};
+use quorate_transport::auth::identity_keys::IdentityKeys;
+use quorate_transport::auth::proof::{Issuers, Prover, Secret};
 
 /// The most changes in a run. Each can leave a session behind.
 const CHANGES_MAX: u64 = 8;

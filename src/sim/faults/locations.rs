@@ -16,8 +16,8 @@ use crate::world::World;
 use quorate_base::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
 use quorate_base::link::mail;
 use quorate_base::types::{Leadership, Nanos, Sequence};
-use quorate_edge::LocationsOutput;
-use quorate_edge::Token;
+use quorate_handoff::LocationsOutput;
+use quorate_handoff::Token;
 
 /// Few ids, so that each location is created, changed and removed many times.
 const IDS: [&str; 3] = ["london", "paris", "tokyo"];

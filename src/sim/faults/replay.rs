@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
 use quorate_base::types::{Leadership, Nanos};
-use quorate_stream::transport::datagram::{DatagramKind, FLAG_LANE, parse};
+use quorate_transport::stream::datagram::{DatagramKind, FLAG_LANE, parse};
 
 /// The most control datagrams, and the most data datagrams, that are kept per node.
 const KEPT_MAX: usize = 512;

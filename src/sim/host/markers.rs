@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
+use quorate_assembly::settings::LevelMarkers;
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::generations::{Discarded, RestoredPoint, Wait};
 use quorate_base::types::Leadership;
-use quorate_node::settings::LevelMarkers;
 use quorate_replica::maintenance::skip_files::TextFiles;
 
 const OVERWRITE_USED: &str = "overwrite-used";

@@ -1,7 +1,7 @@
 //! Who is in charge of a location: the shipped machines of both sides, over every schedule of a link, of disks and logs, of
 //! modules that start and stop, and of crashes, within small bounds.
 
-use quorate_edge::{
+use quorate_handoff::{
     Assignment, Claim, ClusterInput, ClusterOutput, ClusterRecord, ClusterRules, ClusterSide,
     Epoch, Hello, Side, Site, SiteInput, SiteOutput, SiteRecord, Token,
 };

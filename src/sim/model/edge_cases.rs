@@ -2,7 +2,7 @@
 
 use super::edge::{Bounds, DOUBLE, Flaw, Location};
 use super::explore::{Found, explore, long};
-use quorate_edge::{ClusterRules, Profile, Side};
+use quorate_handoff::{ClusterRules, Profile, Side};
 
 const REFUSED: &str = "an edge that is in charge is refused";
 

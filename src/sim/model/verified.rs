@@ -11,8 +11,8 @@ use quorate_replica::entering::{Arrived, Entering, Step as Entered};
 use quorate_replica::matching;
 use quorate_replica::quorum::{LeaderSide, Progress, commit_position};
 use quorate_replica::rejoin::PossiblyCommitted;
-use quorate_stream::transport::datagram::MatchAnswer;
-use quorate_stream::{Receiver, ReceiverSettings};
+use quorate_transport::stream::datagram::MatchAnswer;
+use quorate_transport::{Receiver, ReceiverSettings};
 
 use crate::model::explore::{Model, Part, fingerprint};
 use crate::model::small::{FRAME, Log, append, blank_log, bytes_of, leadership, recency};

@@ -13,7 +13,7 @@ use quorate_client::{
     Outcome, Refusal, Request, Safeguards, SeenHistory, SessionEvent, SessionKey, SessionOptions,
     SessionTicket, Takeover,
 };
-use quorate_stream::auth::proof::Prover;
+use quorate_transport::auth::proof::Prover;
 
 impl Plan {
     /// Whether this client's session goes through a gateway.

@@ -14,9 +14,9 @@ use super::plan::Plan;
 use super::wire::Port;
 use crate::features::Feature;
 use crate::host::machine::GROUP;
-use quorate_stream::auth::authenticator::{Authenticator, ControlMac};
-use quorate_stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
-use quorate_stream::transport::datagram::{DatagramHeader, parse};
+use quorate_transport::auth::authenticator::{Authenticator, ControlMac};
+use quorate_transport::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
+use quorate_transport::stream::datagram::{DatagramHeader, parse};
 
 /// Log2 of the datagram counter range that each process instance gets.
 const INSTANCE_DATAGRAMS_LOG2: u32 = 40;

@@ -40,7 +40,7 @@ use crate::workload::reader::SimReader;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
 use quorate_control::catch_up::wire::ReadingEnd;
-use quorate_stream::transport::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
+use quorate_transport::stream::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
 
 /// The most events in one run. Exceeding it is a liveness violation.
 const EVENTS_MAX: u64 = 50_000_000;

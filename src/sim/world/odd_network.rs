@@ -7,7 +7,7 @@ use super::plan::Plan;
 use super::wire::Endpoint;
 use crate::features::Feature;
 use quorate_base::types::Nanos;
-use quorate_stream::transport::datagram::{DatagramHeader, FLAG_LANE, FLAG_MULTICAST};
+use quorate_transport::stream::datagram::{DatagramHeader, FLAG_LANE, FLAG_MULTICAST};
 use zerocopy::FromBytes;
 
 /// How long intermittent multicast works, and then how long it does not, in nanoseconds.

@@ -10,11 +10,11 @@ use zerocopy::IntoBytes;
 use super::keyed::{Witness, first_keys};
 use super::plan::Plan;
 use quorate_base::types::NodeId;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::auth::keys::Keyring;
-use quorate_stream::channel::loans::Lent;
-use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
-use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::auth::keys::Keyring;
+use quorate_transport::channel::loans::Lent;
+use quorate_transport::stream::datagram::{DatagramHeader, FLAG_PADS};
+use quorate_transport::stream::network::{Destination, Network, PathOptions, Recipients};
 
 /// The most datagrams that one poll returns.
 const BATCH_MAX: usize = 32;

@@ -1,5 +1,5 @@
 //! `quorate-log repair` and `truncate`: the verbs that write, on files as a node leaves them. What a power loss in the middle of
-//! them leaves is tried in `src/journal/recovery/by_hand_tests.rs`.
+//! them leaves is tried in `src/engine/journal/recovery/by_hand_tests.rs`.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -8,7 +8,7 @@ use quorate::client::ClientConfig;
 use quorate::runtime::config::Settings;
 use quorate::service::StreamName;
 use quorate::typed::Schema;
-use quorate_tools::codec::Codec;
+use quorate_inspect::codec::Codec;
 
 use super::observers::{Observed, observe};
 use crate::crowd::{Crowd, Script, Workload};

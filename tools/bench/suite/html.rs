@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_tools::bench::svg::escape;
+use quorate_inspect::bench::svg::escape;
 
 use super::saved::{Machine, Measured, Saved};
 use super::steps::Step;

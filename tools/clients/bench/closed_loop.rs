@@ -7,7 +7,7 @@ use std::time::Instant;
 use quorate_base::types::Nanos;
 use quorate_client::Outcome;
 use quorate_client::Refusal;
-use quorate_host::client::file::ClientConfig;
+use quorate_sdk::client::file::ClientConfig;
 
 const TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
 

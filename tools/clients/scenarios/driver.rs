@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use quorate_base::frame::output::StreamName;
 use quorate_client::Takeover;
-use quorate_host::client::events::ClientEvent;
-use quorate_host::client::file::ClientConfig;
-use quorate_host::client::shared::{ClientError, Pending};
-use quorate_host::client::stop::StopCause;
-use quorate_host::subscription::async_subscriber::AsyncSubscriber;
-use quorate_host::subscription::subscriber::Subscriber;
+use quorate_sdk::client::events::ClientEvent;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::shared::{ClientError, Pending};
+use quorate_sdk::client::stop::StopCause;
+use quorate_sdk::subscription::async_subscriber::AsyncSubscriber;
+use quorate_sdk::subscription::subscriber::Subscriber;
 use quorate_subscription::client::SubscribeError;
 use quorate_subscription::history::Start;
 
@@ -85,7 +85,7 @@ fn entry(subscriber: &mut AsyncSubscriber, limit: Duration) -> Result<String> {
     }
 }
 
-fn event(client: &quorate_host::client::shared::Client, limit: Duration) -> Result<&'static str> {
+fn event(client: &quorate_sdk::client::shared::Client, limit: Duration) -> Result<&'static str> {
     Ok(match within(limit, client.events().next()).flatten() {
         Some(ClientEvent::Connected(_)) => "connected",
         Some(ClientEvent::LeaderChanged(_)) => "leader-changed",
@@ -95,7 +95,7 @@ fn event(client: &quorate_host::client::shared::Client, limit: Duration) -> Resu
     })
 }
 
-fn loss(client: &quorate_host::client::shared::Client, limit: Duration) -> Result<String> {
+fn loss(client: &quorate_sdk::client::shared::Client, limit: Duration) -> Result<String> {
     loop {
         let (word, range) = match client.events().wait_for(limit).ok_or("no event")? {
             ClientEvent::CommandsLost(range) => ("lost", range),
@@ -113,7 +113,7 @@ fn describe(takeover: &Takeover) -> String {
 
 fn try_over(mut config: ClientConfig, ticket: quorate_client::SessionTicket) -> String {
     config.timeout = Duration::from_millis(300);
-    match <quorate_host::client::shared::Client>::take_over(config, ticket).wait() {
+    match <quorate_sdk::client::shared::Client>::take_over(config, ticket).wait() {
         Err(ClientError::Unknown) => "unknown".into(),
         other => format!("{other:?}"),
     }
@@ -123,8 +123,8 @@ fn main() -> Result<()> {
     let mut limit = Duration::from_secs(60);
     let mut config = ClientConfig::load(std::env::args().nth(1).ok_or("no client file")?)?;
     config.timeout = limit;
-    let mut client: quorate_host::client::shared::Client =
-        quorate_host::client::shared::Client::connect_with(config.clone()).wait()?;
+    let mut client: quorate_sdk::client::shared::Client =
+        quorate_sdk::client::shared::Client::connect_with(config.clone()).wait()?;
     let mut spare = client.clone();
     let stream = StreamName::public("commands");
     let mut subscriber = Subscriber::new(&config, stream, Start::New)?.into_async()?;
@@ -149,11 +149,9 @@ fn main() -> Result<()> {
             }
             ("ticket", _) => answer = format!("ticket {}", client.ticket().wait()?),
             ("take-over", ticket) => {
-                let (new, takeover) = quorate_host::client::shared::Client::take_over(
-                    config.clone(),
-                    ticket.parse()?,
-                )
-                .wait()?;
+                let (new, takeover) =
+                    quorate_sdk::client::shared::Client::take_over(config.clone(), ticket.parse()?)
+                        .wait()?;
                 (spare, answer) = (new, describe(&takeover));
             }
             ("try-over", ticket) => answer = try_over(config.clone(), ticket.parse()?),
@@ -162,15 +160,14 @@ fn main() -> Result<()> {
                 let mut config = config.clone();
                 config.timeout = Duration::from_millis(timeout_ms.parse()?);
                 let (new, takeover) =
-                    quorate_host::client::shared::Client::open_session(config, name).wait()?;
+                    quorate_sdk::client::shared::Client::open_session(config, name).wait()?;
                 (spare, answer) = (new, describe(&takeover));
             }
             ("fail", _) => spare = client.clone(),
             ("end", _) => spare.clone().end_session().wait()?,
             ("rejoin", ticket) => {
                 config.resume = Some(ticket.parse()?);
-                spare =
-                    quorate_host::client::shared::Client::connect_with(config.clone()).wait()?;
+                spare = quorate_sdk::client::shared::Client::connect_with(config.clone()).wait()?;
             }
             ("swap", _) => std::mem::swap(&mut client, &mut spare),
             ("event", _) => event(&client, limit)?.clone_into(&mut answer),

@@ -5,8 +5,8 @@ use std::mem::MaybeUninit;
 use std::time::Duration;
 
 use quorate_client::{ClientSettingsError, SessionTicket, CLIENT_NAME_BYTES_MAX};
-use quorate_host::client::file::ClientConfig;
-use quorate_host::security::credential::Credential;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::security::credential::Credential;
 
 use crate::boundary::{self, call, create, free, required};
 use crate::status::{Failure, Result, Status};

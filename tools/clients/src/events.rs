@@ -4,7 +4,7 @@ use std::mem::MaybeUninit;
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
-use quorate_host::client::events::{ClientEvent, ClientEvents};
+use quorate_sdk::client::events::{ClientEvent, ClientEvents};
 
 use crate::boundary::{call, required};
 use crate::notifier::{Listener, Notifier};

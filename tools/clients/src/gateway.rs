@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
-use quorate_host::client::shared::{Operation, SharedGateway};
+use quorate_sdk::client::shared::{Operation, SharedGateway};
 
 use crate::boundary::{create, create_with_takeover, required};
 use crate::config::Config;

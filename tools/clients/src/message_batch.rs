@@ -4,7 +4,7 @@ use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
 use quorate_base::frame::output::StreamName;
-use quorate_host::subscription::subscriber::Message;
+use quorate_sdk::subscription::subscriber::Message;
 use quorate_subscription::position::StreamPosition;
 
 use crate::boundary::{self, call, required, Bytes};

@@ -3,7 +3,7 @@
 use std::mem::MaybeUninit;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use quorate_host::client::shared::{yield_until, ClientError, Collector, Completion, Operation};
+use quorate_sdk::client::shared::{yield_until, ClientError, Collector, Completion, Operation};
 
 use crate::boundary::{call, required, Bytes};
 use crate::notifier::{Listener, Notifier};
@@ -15,7 +15,7 @@ use crate::status::{Failure, Result, Status};
 pub struct Pending {
     pub(crate) slot: Arc<Slot>,
     /// A client that exists only for this request.
-    pub(crate) client: Option<quorate_host::client::shared::Client>,
+    pub(crate) client: Option<quorate_sdk::client::shared::Client>,
     owner: Owner,
 }
 
@@ -81,7 +81,7 @@ impl Collector for Slot {
 
 impl Pending {
     pub(crate) fn start(
-        client: &quorate_host::client::shared::Client,
+        client: &quorate_sdk::client::shared::Client,
         operation: Operation,
     ) -> Self {
         let pending = Self::default();

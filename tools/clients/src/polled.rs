@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard};
 
 use quorate_client::Outcome;
 use quorate_client::{CloseCause, Refusal, Request};
-use quorate_host::client::polled::PolledClient;
-use quorate_host::client::session::ConnectError;
-use quorate_host::client::stop::StopCause;
 use quorate_machine::service::Rejection;
+use quorate_sdk::client::polled::PolledClient;
+use quorate_sdk::client::session::ConnectError;
+use quorate_sdk::client::stop::StopCause;
 
 use crate::boundary::{self, call, create, create_with_takeover, exclusive, required, Bytes};
 use crate::config::{max_age_of, ticket_of, Config};

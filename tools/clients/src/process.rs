@@ -103,7 +103,7 @@ pub extern "C" fn quorate_interrupt(interrupted: bool) {
 /// and returns QUORATE_UNKNOWN. exit() calls it; call it yourself before _exit() or exec().
 #[no_mangle]
 pub extern "C" fn quorate_finish() -> Status {
-    call(|| match quorate_host::client::exit::finish() {
+    call(|| match quorate_sdk::client::exit::finish() {
         0 => Ok(()),
         count => Err(Failure::new(
             Status::QUORATE_UNKNOWN,

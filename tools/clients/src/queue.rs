@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use quorate_host::client::shared::{yield_until, Collector, Completion, Operation};
+use quorate_sdk::client::shared::{yield_until, Collector, Completion, Operation};
 
 use crate::boundary::{self, call, create, required};
 use crate::notifier::Bell;

@@ -6,8 +6,8 @@ use quorate_base::limits::COMMAND_BYTES_MAX;
 use quorate_base::types::NodeId;
 use quorate_base::types::Sequence;
 use quorate_client::Refusal;
-use quorate_host::client::shared::Operation;
 use quorate_machine::typed::Schema;
+use quorate_sdk::client::shared::Operation;
 
 use crate::boundary;
 use crate::config::ticket_of;
@@ -94,7 +94,7 @@ impl Request {
     pub(crate) fn client(
         &self,
         shared: Option<&Shared>,
-    ) -> Result<quorate_host::client::shared::Client> {
+    ) -> Result<quorate_sdk::client::shared::Client> {
         // The earlier requests have their own timeouts, which may exceed the configured one.
         let is_last = matches!(self.kind, QUORATE_TICKET | QUORATE_CLOSE | QUORATE_END_SESSION)
             && self.timeout_ns == 0;
@@ -165,7 +165,7 @@ pub(crate) unsafe fn command_of(data: *const c_void, length: usize) -> Result<Op
 /// the same gap as one that the client refuses. After QUORATE_AGAIN, the program repeats the call.
 pub(crate) fn keep_order(shared: Option<&Shared>, has_commands: bool, status: Status) -> Status {
     if has_commands && !matches!(status, Status::QUORATE_OK | Status::QUORATE_AGAIN) {
-        client_of(shared).into_iter().for_each(quorate_host::client::shared::Client::report_unsent);
+        client_of(shared).into_iter().for_each(quorate_sdk::client::shared::Client::report_unsent);
     }
     status
 }

@@ -5,8 +5,8 @@ use std::fmt::Write;
 use std::mem::MaybeUninit;
 
 use quorate_base::text::escape;
-use quorate_host::client::shared::Operation;
 use quorate_machine::typed::schema::Shape;
+use quorate_sdk::client::shared::Operation;
 
 use crate::boundary::{self, call, create, free, required, Bytes};
 use crate::config::Config;
@@ -82,7 +82,7 @@ pub extern "C" fn quorate_schema_request(
     create(pending, "pending", || {
         let config = required(config, "config")?.0.clone();
         let client =
-            quorate_host::client::shared::Client::unconnected(config).map_err(Failure::system)?;
+            quorate_sdk::client::shared::Client::unconnected(config).map_err(Failure::system)?;
         let mut pending = Pending::start(&client, Operation::Schema);
         pending.client = Some(client);
         Ok(pending)

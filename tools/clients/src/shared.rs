@@ -5,7 +5,7 @@ use std::mem::MaybeUninit;
 use std::time::Duration;
 
 use quorate_base::types::Timestamp;
-use quorate_host::client::shared::{ClientError, Operation};
+use quorate_sdk::client::shared::{ClientError, Operation};
 
 use crate::boundary::{self, call, create, create_with_takeover, required};
 use crate::config::{max_age_of, ticket_of, Config};
@@ -19,19 +19,19 @@ use crate::takeover::Takeover;
 /// A session that threads can share. Its own thread keeps it alive, queues up to 64 MiB of
 /// requests, and by default opens a new session if the cluster has expired the old one.
 pub struct Shared {
-    client: quorate_host::client::shared::Client,
+    client: quorate_sdk::client::shared::Client,
     owner: Owner,
 }
 
 impl Shared {
-    pub(crate) fn of(client: quorate_host::client::shared::Client) -> Self {
+    pub(crate) fn of(client: quorate_sdk::client::shared::Client) -> Self {
         Self { client, owner: Owner::default() }
     }
 
     pub(crate) fn unconnected(config: &Config) -> Result<Self> {
         // The shared client reports every failure as text. This gives unusable files their status.
         config.0.check()?;
-        quorate_host::client::shared::Client::unconnected(config.0.clone())
+        quorate_sdk::client::shared::Client::unconnected(config.0.clone())
             .map(Self::of)
             .map_err(Failure::system)
     }
@@ -53,7 +53,7 @@ impl Shared {
     }
 }
 
-pub(crate) fn client_of(shared: Option<&Shared>) -> Result<&quorate_host::client::shared::Client> {
+pub(crate) fn client_of(shared: Option<&Shared>) -> Result<&quorate_sdk::client::shared::Client> {
     let shared = required(shared, "shared")?;
     shared.owner.check().map(|()| &shared.client)
 }
@@ -61,7 +61,7 @@ pub(crate) fn client_of(shared: Option<&Shared>) -> Result<&quorate_host::client
 pub(crate) fn with_timeout(
     shared: Option<&Shared>,
     timeout_ns: u64,
-) -> Result<quorate_host::client::shared::Client> {
+) -> Result<quorate_sdk::client::shared::Client> {
     let client = client_of(shared)?;
     Ok(match timeout_ns {
         0 => client.clone(),
@@ -269,7 +269,7 @@ pub extern "C" fn quorate_shared_wait_room(shared: Option<&Shared>, timeout_ns: 
 /// A client with strict order then stops. For any other client it does nothing.
 #[no_mangle]
 pub extern "C" fn quorate_shared_report_unsent(shared: Option<&Shared>) -> Status {
-    call(|| client_of(shared).map(quorate_host::client::shared::Client::report_unsent))
+    call(|| client_of(shared).map(quorate_sdk::client::shared::Client::report_unsent))
 }
 
 /// Returns QUORATE_OK while the client sends commands. Otherwise it has stopped for good, and the status

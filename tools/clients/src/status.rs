@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::ffi::c_char;
 use std::fmt::Display;
 
-use quorate_host::client::session::ConnectError;
-use quorate_host::client::shared::ClientError;
-use quorate_host::client::stop::StopCause;
+use quorate_sdk::client::session::ConnectError;
+use quorate_sdk::client::shared::ClientError;
+use quorate_sdk::client::stop::StopCause;
 
 /// The result of a call.
 #[repr(C)]

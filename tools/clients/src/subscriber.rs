@@ -8,7 +8,7 @@ use std::task::{Context, Waker};
 use quorate_base::frame::output::StreamName;
 use quorate_base::text::escape;
 use quorate_base::types::Generation;
-use quorate_host::subscription::subscriber as subscribe;
+use quorate_sdk::subscription::subscriber as subscribe;
 use quorate_subscription::client::SubscribeError;
 use quorate_subscription::history::Start;
 use quorate_subscription::position::StreamPosition;

@@ -20,7 +20,7 @@ mod protocol;
 mod remote;
 mod results;
 mod settings;
-#[path = "../../../src/tools/bench/svg.rs"]
+#[path = "../../../src/cli/inspect/bench/svg.rs"]
 mod svg;
 mod trials;
 mod tuning;

@@ -4,11 +4,11 @@ use zerocopy::IntoBytes;
 
 use super::*;
 use quorate_base::types::{ClientSequence, Position, SessionId};
-use quorate_stream::auth::channel_mac::Side;
-use quorate_stream::channel::endpoint::{ChannelEnd, EndSettings, Outgoing};
-use quorate_stream::channel::message::{RequestHeader, RequestKind};
-use quorate_stream::channel::pool::Pool;
-use quorate_stream::transport::datagram::{ChannelHeader, FLAG_PROBES, parse};
+use quorate_transport::auth::channel_mac::Side;
+use quorate_transport::channel::endpoint::{ChannelEnd, EndSettings, Outgoing};
+use quorate_transport::channel::message::{RequestHeader, RequestKind};
+use quorate_transport::channel::pool::Pool;
+use quorate_transport::stream::datagram::{ChannelHeader, FLAG_PROBES, parse};
 
 const GROUP: GroupId = GroupId(7);
 const MESSAGE_BYTES: usize = 4096;

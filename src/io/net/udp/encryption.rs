@@ -17,12 +17,12 @@ use crate::net::cipher::{Cipher, OVERHEAD_BYTES, Port, is_encrypted};
 use crate::net::faults::FaultLayer;
 use quorate_base::limits::{DATAGRAM_HEADER_BYTES, NODES_MAX};
 use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
-use quorate_stream::auth::authenticator::{Authenticator, KeyRefusal};
-use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring, TAG_BYTES};
-use quorate_stream::transport::datagram::{
+use quorate_transport::auth::authenticator::{Authenticator, KeyRefusal};
+use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring, TAG_BYTES};
+use quorate_transport::stream::datagram::{
     DatagramHeader, DatagramKind, REFUSE_BAD_KEY, RefuseBody, parse,
 };
-use quorate_stream::transport::network::{Destination, Recipients};
+use quorate_transport::stream::network::{Destination, Recipients};
 
 /// The most notices per poll. A client that gets none retransmits.
 const NOTICES_MAX: usize = 16;

@@ -12,11 +12,11 @@ use super::{SendSockets, Sockets, UdpNetwork, Unsent};
 use crate::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemoryCounters};
 use quorate_base::link::Wake;
 use quorate_base::types::GroupId;
-use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::transport::datagram::{
+use quorate_transport::auth::authenticator::Authenticator;
+use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, FLAG_MTU_PROBE,
 };
-use quorate_stream::transport::network::{Destination, Recipients};
+use quorate_transport::stream::network::{Destination, Recipients};
 
 #[derive(Debug)]
 pub(super) enum SharedMemory {

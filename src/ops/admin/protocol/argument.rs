@@ -21,7 +21,7 @@ use quorate_base::frame::output::IdentityName;
 use quorate_base::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate_base::text::escape;
 use quorate_base::types::{Chain, NodeId, Position, Sequence};
-use quorate_host::names::{BadEndpoint, Endpoint};
+use quorate_sdk::names::{BadEndpoint, Endpoint};
 
 /// What is wrong with an argument of a request.
 #[derive(Debug, thiserror::Error)]

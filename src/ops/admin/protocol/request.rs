@@ -14,7 +14,7 @@ use quorate_base::frame::members::sites::SiteName;
 use quorate_base::frame::names::ExpiredNames;
 use quorate_base::frame::output::IdentityName;
 use quorate_base::types::{Chain, NodeId, Position, Sequence};
-use quorate_host::names::Endpoint;
+use quorate_sdk::names::Endpoint;
 
 /// Which node the caller wants an answer from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,8 +9,8 @@ use super::report::{Check, Verdict};
 use super::wire::{NodeInfo, Refusal, Reply};
 use crate::admin::peers::Peer;
 use quorate_base::types::NodeId;
-use quorate_host::config::TransportKind;
 use quorate_io::disk::custom_transport::CustomTransport;
+use quorate_sdk::config::TransportKind;
 
 /// A clock offset that is certainly larger than this is a finding.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);
@@ -342,7 +342,7 @@ fn path_mtu(local: &Local, peer: &Peer, seen: &Observed) -> Check {
             Check::good(NAME, format!("datagrams of {wanted} bytes arrive unfragmented"))
         }
         Some(Ok(largest)) => {
-            let setting = quorate_stream::transport::path_mtu::setting_for(*largest);
+            let setting = quorate_transport::stream::path_mtu::setting_for(*largest);
             let headers = if peer.data.is_ipv4() { 28 } else { 48 };
             let (mtu, needed) = (largest + headers, wanted + headers);
             Check::finding(

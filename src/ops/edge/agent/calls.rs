@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     CallId, Calls, End, Instance, LinkId, ModuleCall, Request, Response, TaskReport,
 };
 

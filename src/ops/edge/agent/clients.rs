@@ -22,7 +22,7 @@ use crate::edge::supervisor::{Answer, SupervisorCommand};
 use quorate_base::frame::locations::{Body, Record, RecordId};
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Act, Ask, CALLS_MAX, CallId, Change, EdgeFrame, End, LinkId, ModuleCall, Ownership, Pointed,
     Pointer, Response, Routing, Side, Task, TaskEnd, TaskReport,
 };

@@ -5,7 +5,7 @@ use super::{EdgeAgent, MODULES_FOLDER};
 use crate::edge::supervisor::{SupervisorCommand, withdraw_edits};
 use quorate_base::frame::locations::{Body, RecordId};
 use quorate_base::types::Nanos;
-use quorate_edge::{Act, EdgeFrame, ModuleCounts, Task};
+use quorate_handoff::{Act, EdgeFrame, ModuleCounts, Task};
 
 /// No task of the leader or of a client has this number, so its result is dropped.
 const UNANSWERED: u64 = 0;

@@ -10,7 +10,7 @@ use std::fs;
 use std::io;
 
 use quorate_base::types::Position;
-use quorate_edge::{LOG_START_BYTES, LogPiece};
+use quorate_handoff::{LOG_START_BYTES, LogPiece};
 use quorate_io::disk::files::{DiskFile, FileDisk};
 use quorate_journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER, SPARE_BYTES};
 use quorate_journal::segment::files::{LogFiles, Presence, first_segment};

@@ -9,9 +9,9 @@ use crate::edge::api::fields::ledger_in;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::locations::{Body, LedgerRecord, Ordered, Record};
 use quorate_base::types::Nanos;
-use quorate_edge::{EdgeFrame, Ledger, Side, Token};
-use quorate_host::security::key_file::replace;
+use quorate_handoff::{EdgeFrame, Ledger, Side, Token};
 use quorate_io::clock::wall_time;
+use quorate_sdk::security::key_file::replace;
 
 /// The ledger file in the edge's data directory: a log record in hexadecimal, and its checksum.
 const NAME: &str = "edge.ledger";

@@ -14,7 +14,7 @@ use super::EdgeAgent;
 use super::data_copy::{DataCopy, Need};
 use quorate_base::link::Wake;
 use quorate_base::types::{Chain, Nanos, Position};
-use quorate_edge::{Copier, EdgeFrame, Here, LogPiece, LogWant, SnapshotMessage};
+use quorate_handoff::{Copier, EdgeFrame, Here, LogPiece, LogWant, SnapshotMessage};
 use quorate_io::disk::files::FileDisk;
 use quorate_journal::backup::log_copy::{CopyError, OLD_FOLDER};
 

@@ -50,14 +50,14 @@ use quorate_base::frame::locations::{Record, RecordId, is_id};
 use quorate_base::link::Wake;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_edge::{
+use quorate_handoff::{
     Agent, AgentOutput, EdgeCode, EdgeFrame, EdgeHello, End, Ledger, ModuleCounts, Reload, Request,
     Response, SILENCE_NS, Task, TaskReport, Token, next_life,
 };
-use quorate_host::names::{Endpoint, Family, MemberAddresses};
-use quorate_host::security::certificates::Trust;
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_io::disk::files::Held;
+use quorate_sdk::names::{Endpoint, Family, MemberAddresses};
+use quorate_sdk::security::certificates::Trust;
 
 /// The longest sleep, and so the longest delay in noticing the stop flag, in nanoseconds.
 const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;

@@ -11,7 +11,7 @@ use quorate_base::frame::controls::Who;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::locations::{Ordered, Record, RecordId, RecordKind};
 use quorate_base::types::Sequence;
-use quorate_edge::{Change, EdgeFrame, JOURNAL_MAX, Journal};
+use quorate_handoff::{Change, EdgeFrame, JOURNAL_MAX, Journal};
 use quorate_io::disk::ownership::Owner;
 
 const RECORDS_NAME: &str = "edge.records";

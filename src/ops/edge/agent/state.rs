@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use quorate_base::frame::crc::crc32c;
-use quorate_edge::{Epoch, Profile, Side, SiteRecord};
-use quorate_host::security::key_file::replace;
+use quorate_handoff::{Epoch, Profile, Side, SiteRecord};
+use quorate_sdk::security::key_file::replace;
 
 /// The state file in the edge's data directory.
 const STATE_NAME: &str = "edge.state";

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::edge::supervisor::{CANCELLED, SupervisorCommand};
-use quorate_edge::{
+use quorate_handoff::{
     Act, CallId, Instance, Ownership, Request, Response, Served, Serving, Task, TaskEnd, TaskReport,
 };
 

@@ -21,7 +21,7 @@ use crate::admin::protocol::{Request, Route};
 use crate::edge::net::secret::draw_location_secret;
 use crate::edge::net::secret::random_id;
 use quorate_base::text::escape;
-use quorate_edge::RESTORE_WAIT_NS;
+use quorate_handoff::RESTORE_WAIT_NS;
 
 /// The interval between checks for the result of a change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

@@ -21,12 +21,12 @@ use crate::edge::net::secret::SignaturePurpose;
 use crate::edge::net::secret::random_id;
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_edge::{
+use quorate_handoff::{
     Ask, BEAT_NS, CALL_MS, CallId, Change, ClientHello, EdgeFrame, HandoffMessage, Pointed,
     Pointer, Refused, Route, SILENCE_NS, Side, Step, is_task_text,
 };
-use quorate_host::names::{Family, MemberAddresses};
 use quorate_io::clock::SystemClock;
+use quorate_sdk::names::{Family, MemberAddresses};
 
 /// The retry interval during a handoff or an election.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -14,10 +14,10 @@ use serde::{Deserialize, Serialize};
 use crate::edge::net::secret::{LocationSecret, SignaturePurpose, bytes};
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::types::NodeId;
-use quorate_edge::{ClientHello, Side};
-use quorate_host::names::Endpoint;
-use quorate_host::security::certificates::Trust;
-use quorate_host::security::key_file::{read_secret, replace};
+use quorate_handoff::{ClientHello, Side};
+use quorate_sdk::names::Endpoint;
+use quorate_sdk::security::certificates::Trust;
+use quorate_sdk::security::key_file::{read_secret, replace};
 
 /// Settings for [`make_client`].
 #[derive(Clone, Debug)]
@@ -268,8 +268,8 @@ mod tests {
     use super::*;
     use crate::edge::net::secret::draw_location_secret;
     use quorate_base::types::GroupId;
-    use quorate_host::security::certificates::Authority;
     use quorate_io::disk::test_directory::TestDirectory;
+    use quorate_sdk::security::certificates::Authority;
 
     #[test]
     fn a_client_is_vouched_for_and_keeps_where_it_was_pointed_last() {

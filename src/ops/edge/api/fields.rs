@@ -16,8 +16,8 @@ use quorate_base::frame::members::MemberAddress;
 use quorate_base::limits::MODULE_SETTINGS_BYTES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::Nanos;
-use quorate_edge::Change;
-use quorate_edge::{Profile, TIMEOUT_MIN_NS, Window, WindowError};
+use quorate_handoff::Change;
+use quorate_handoff::{Profile, TIMEOUT_MIN_NS, Window, WindowError};
 use quorate_io::net::peer::{group_number, user_number};
 
 /// Values of `neither_has_control`, indexed by their stored number.

@@ -23,7 +23,7 @@ use crate::edge::net::secret::random_id;
 use crate::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::locations::STAGES;
-use quorate_edge::{Act, Ownership, TASK_TEXT_BYTES_MAX, TaskEnd, TaskReport};
+use quorate_handoff::{Act, Ownership, TASK_TEXT_BYTES_MAX, TaskEnd, TaskReport};
 
 /// The interval between checks for the result of a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

@@ -21,7 +21,7 @@ use quorate_base::frame::locations::{
     SpanRecord, SystemRecord,
 };
 use quorate_base::types::{Nanos, Timestamp};
-use quorate_edge::{Profile, Side, spans};
+use quorate_handoff::{Profile, Side, spans};
 use quorate_machine::session::Locations;
 
 /// Owners of a location, indexed by their stored number.

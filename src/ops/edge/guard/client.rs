@@ -8,7 +8,7 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::{DeadlineStream, GuardKey};
 use crate::edge::net::secret::random_bytes;
-use quorate_edge::{
+use quorate_handoff::{
     AnswerFrame, GuardAnswer, GuardQuestion, QuestionFrame, answer_text, question_text,
 };
 

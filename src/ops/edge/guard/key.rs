@@ -10,7 +10,7 @@ use ring::hmac;
 use crate::edge::net::secret::bytes;
 use crate::edge::net::secret::random_bytes;
 use quorate_base::frame::locations::{RecordId, is_id};
-use quorate_host::security::key_file::{read_secret, write_secret};
+use quorate_sdk::security::key_file::{read_secret, write_secret};
 
 /// The first word of a key file.
 const HEAD: &str = "quorate-guard-key-1";

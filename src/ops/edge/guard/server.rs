@@ -14,13 +14,13 @@ use zerocopy::{FromZeros, IntoBytes};
 use super::{DeadlineStream, GuardKey};
 use crate::edge::net::secret::random_bytes;
 use quorate_base::frame::crc::crc32c;
-use quorate_edge::{
+use quorate_handoff::{
     Admission, AnswerFrame, Guard, GuardAnswer, GuardQuestion, QuestionFrame, Token, answer_text,
     question_text,
 };
-use quorate_host::security::key_file::replace;
 use quorate_io::clock::SystemClock;
 use quorate_io::disk::files::Held;
+use quorate_sdk::security::key_file::replace;
 
 /// The most connections that are served at once.
 const CALLERS_MAX: usize = 256;
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
     use crate::edge::guard::{AskError, ask_guard, draw_guard_key};
     use quorate_base::frame::locations::RecordId;
-    use quorate_edge::{Claim, Epoch};
+    use quorate_handoff::{Claim, Epoch};
     use quorate_io::disk::test_directory::TestDirectory;
 
     const PATIENCE: Duration = Duration::from_secs(30);

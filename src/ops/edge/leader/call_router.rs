@@ -9,7 +9,7 @@ use crate::edge::supervisor::called;
 use crate::edge::supervisor::response;
 use quorate_base::frame::locations::{Body, RecordId};
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Act, Ask, End, LinkId, ModuleCall, Pointed, Pointer, Request, Response, Routing, Serving, Task,
     TaskReport,
 };

@@ -11,7 +11,7 @@ use crate::edge::net::panels::PanelView;
 use crate::edge::net::secret::random_id;
 use quorate_base::frame::locations::{ClientsRecord, RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::{LinkId, Side};
+use quorate_handoff::{LinkId, Side};
 
 /// An address that has not committed after this time is proposed again, in nanoseconds.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;

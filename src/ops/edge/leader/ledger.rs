@@ -7,7 +7,7 @@ use super::state::LocationHandler;
 use crate::edge::api::fields::ledger_in;
 use quorate_base::frame::locations::{Body, Ordered, Record, RecordId, RecordKind};
 use quorate_base::types::{Nanos, Timestamp};
-use quorate_edge::{Claim, Ledger, Side};
+use quorate_handoff::{Claim, Ledger, Side};
 use quorate_machine::session::Locations;
 
 /// A ledger that has not committed after this time is proposed again, in nanoseconds.

@@ -11,7 +11,7 @@ use crate::edge::supervisor::{DesiredState, SupervisorCommand, SupervisorEvent};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::{Record, RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::{CheckoutState, Epoch, FORMER_NS, LinkId, LocationsOutput, Token};
+use quorate_handoff::{CheckoutState, Epoch, FORMER_NS, LinkId, LocationsOutput, Token};
 use quorate_machine::session::Locations;
 
 /// All records of a location: its own, and those of its clients, systems and modules. An empty `id`

@@ -14,7 +14,9 @@ use crate::edge::net::listener::{ListenerCommand, ListenerSender};
 use quorate_base::link::{Purpose, Shared};
 use quorate_base::types::{GroupId, Position};
 use quorate_control::catch_up::{CatchUpAnswer, RangeRequest, Source};
-use quorate_edge::{EdgeFrame, Here, LOG_START_BYTES, LinkId, LogPiece, LogWant, SnapshotMessage};
+use quorate_handoff::{
+    EdgeFrame, Here, LOG_START_BYTES, LinkId, LogPiece, LogWant, SnapshotMessage,
+};
 use quorate_io::clock::SystemClock;
 use quorate_journal::segment::files::{LogFiles, Presence, first_segment};
 use quorate_journal::snapshot::{snapshot_name, snapshots};

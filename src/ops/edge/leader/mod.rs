@@ -37,7 +37,7 @@ use quorate_base::frame::locations::{
 };
 use quorate_base::link::ControlLink;
 use quorate_base::types::{Nanos, Sequence};
-use quorate_edge::{ClusterLocations, LocationRequest};
+use quorate_handoff::{ClusterLocations, LocationRequest};
 use quorate_machine::service::Service;
 use quorate_machine::session::{Locations, RecordRefusal, State};
 
@@ -357,7 +357,7 @@ mod tests {
     use super::*;
     use crate::edge::supervisor::TASKS_MAX;
     use quorate_base::types::{Generation, Leadership, Term, Timestamp};
-    use quorate_edge::CALLS_MAX;
+    use quorate_handoff::CALLS_MAX;
 
     /// A leader's handler whose changes are applied at once.
     struct Fixture(LocationHandler, u64);

@@ -12,7 +12,7 @@ use crate::telemetry::event_sink::AuditOutcome;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::{RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, TaskReport};
+use quorate_handoff::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, TaskReport};
 
 /// A change that has not committed after this time is proposed again, ns.
 const RETRY_NS: u64 = 20 * Nanos::MILLISECOND;

@@ -14,9 +14,9 @@ use quorate_base::frame::controls::Who;
 use quorate_base::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
 use quorate_base::link::ControlLink;
 use quorate_base::types::{Leadership, Nanos};
-use quorate_edge::{HandoffMessage, LinkId, LocationRequest, LocationsOutput, Side, Window};
-use quorate_host::security::certificates::Credentials;
+use quorate_handoff::{HandoffMessage, LinkId, LocationRequest, LocationsOutput, Side, Window};
 use quorate_io::clock::wall_time;
+use quorate_sdk::security::certificates::Credentials;
 
 /// The shortest time between two checks of a restore window, which are costly, in nanoseconds.
 const WINDOW_NS: u64 = 200 * Nanos::MILLISECOND;

@@ -6,7 +6,7 @@ use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_7, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::{RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::{LinkId, SnapshotMessage, TIMEOUT_MIN_NS};
+use quorate_handoff::{LinkId, SnapshotMessage, TIMEOUT_MIN_NS};
 
 impl LocationHandler {
     /// An edge that supports the feature level `level` has connected.

@@ -11,7 +11,7 @@ use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::Capability;
 use quorate_base::frame::locations::Kept;
 use quorate_base::types::Position;
-use quorate_edge::{CheckoutState, EdgeReport, LinkId, ModuleCounts};
+use quorate_handoff::{CheckoutState, EdgeReport, LinkId, ModuleCounts};
 use quorate_io::clock::SystemClock;
 
 impl LocationHandler {

@@ -10,7 +10,7 @@ use crate::edge::supervisor::{DesiredState, SupervisorHandle};
 use quorate_base::frame::locations::{Record, RecordId};
 use quorate_base::link::{ControlLink, Wake};
 use quorate_base::types::{Nanos, Position};
-use quorate_edge::{
+use quorate_handoff::{
     CallId, Calls, Change, ClusterLocations, End, Instance, Ledger, LinkId, ModuleCounts,
     Ownership, Served, Task, TaskReport, Token,
 };

@@ -15,7 +15,7 @@ use crate::edge::supervisor::response;
 use crate::edge::supervisor::{CANCELLED, DesiredState, SupervisorCommand};
 use quorate_base::frame::locations::{RecordId, RecordKind, is_id};
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Act, End, Instance, LinkId, Ownership, Response, Served, Task, TaskEnd, TaskReport,
     is_task_text,
 };

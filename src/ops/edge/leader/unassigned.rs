@@ -8,7 +8,7 @@ use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::{Body, Kept, RecordKind};
 use quorate_base::limits::LOCATION_RECORDS_MAX;
 use quorate_base::types::Nanos;
-use quorate_edge::{Claim, Epoch, Token};
+use quorate_handoff::{Claim, Epoch, Token};
 use quorate_machine::session::Locations;
 
 /// Their slot in the supervisor, which is beyond every slot of the record table.

@@ -7,8 +7,8 @@ use std::os::fd::{AsFd, AsRawFd, RawFd};
 use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, LEVEL_8, LEVEL_9, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::limits::LOCATION_RECORDS_MAX;
-use quorate_edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
-use quorate_host::environment::tls::TlsStream;
+use quorate_handoff::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
+use quorate_sdk::environment::tls::TlsStream;
 
 /// The most unsent bytes: enough for all records of a location, and for other frames meanwhile.
 const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_MAX;

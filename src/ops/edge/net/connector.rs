@@ -10,10 +10,10 @@ use rustls::ClientConnection;
 
 use super::connection::{EdgeConnection, protocols};
 use quorate_base::types::NodeId;
-use quorate_edge::{EdgeFrame, Instance, Rejected};
-use quorate_host::environment::catch_up::dial;
-use quorate_host::environment::tls::{TlsFault, TlsStream};
-use quorate_host::security::certificates::Trust;
+use quorate_handoff::{EdgeFrame, Instance, Rejected};
+use quorate_sdk::environment::catch_up::dial;
+use quorate_sdk::environment::tls::{TlsFault, TlsStream};
+use quorate_sdk::security::certificates::Trust;
 
 /// The state of a connection attempt.
 pub(crate) enum Handshake {

@@ -26,15 +26,15 @@ use crate::edge::api::views::Rejections;
 use quorate_base::frame::locations::{LedgerRecord, Record, RecordId};
 use quorate_base::link::Wake;
 use quorate_base::types::{Nanos, Position};
-use quorate_edge::CallId;
-use quorate_edge::{
+use quorate_handoff::CallId;
+use quorate_handoff::{
     Ask, Change, ClientHello, EdgeFrame, EdgeFrameError, EdgeHello, EdgeReport, HandoffMessage,
     Instance, LinkId, LogPiece, ModuleCall, ModuleCounts, Pointed, Pointer, Rejected, Request,
     Response, SILENCE_NS, SnapshotMessage, Task, TaskReport,
 };
-use quorate_host::environment::tls::{TlsFault, TlsStream};
-use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
+use quorate_sdk::environment::tls::{TlsFault, TlsStream};
+use quorate_sdk::security::certificates::Credentials;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);

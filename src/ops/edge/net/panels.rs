@@ -12,7 +12,7 @@ use crate::edge::api::requests::{ClientEnd, RequestEnd};
 use crate::edge::supervisor::ModuleStates;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Ask, BEAT_NS, CertificateProblem, Change, ClientHello, EdgeFrame, LinkId, Side,
 };
 

@@ -18,7 +18,7 @@ use rustls::{
 };
 
 use super::secret::LocationSecret;
-use quorate_host::security::certificates::provider;
+use quorate_sdk::security::certificates::provider;
 
 /// The DER prefixes of an Ed25519 private key (PKCS #8) and public key.
 const PRIVATE: [u8; 16] = [48, 46, 2, 1, 0, 48, 5, 6, 3, 43, 101, 112, 4, 34, 4, 32];

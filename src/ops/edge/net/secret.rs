@@ -8,9 +8,9 @@ use std::path::Path;
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
-use quorate_edge::ClientHello;
-use quorate_host::security::key_file::read_secret;
+use quorate_handoff::ClientHello;
 use quorate_io::random::random_u64;
+use quorate_sdk::security::key_file::read_secret;
 
 /// Generates a location secret and writes it to a new file with mode 0600. Returns its Ed25519
 /// public key in hexadecimal, for the location's `verifier` field.

@@ -8,7 +8,7 @@ use super::module::{Requester, Running};
 use super::process::Supervisor;
 use super::requests::ModuleRequest;
 use quorate_base::types::Nanos;
-use quorate_edge::{CALLS_MAX, ModuleCall};
+use quorate_handoff::{CALLS_MAX, ModuleCall};
 
 /// The extra time for a call to another host, whose owner enforces the timeout itself.
 pub(super) const GRACE_NS: u64 = 2 * Nanos::SECOND;

@@ -17,7 +17,7 @@ use super::message::{Answer, CheckoutResults, SupervisorEvent};
 use super::process::SupervisorOptions;
 use super::repository::{GitError, Repository, Watcher, checkout_path, is_complete};
 use quorate_base::link::Wake;
-use quorate_edge::{Act, Checkout, CheckoutState, Commit};
+use quorate_handoff::{Act, Checkout, CheckoutState, Commit};
 
 const JOBS_MAX: usize = 64;
 /// How often a failed checkout is tried again, and a deleted one is noticed.

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use quorate_base::types::Nanos;
-use quorate_edge::Terms;
+use quorate_handoff::Terms;
 use quorate_io::net::peer::Peer;
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

@@ -11,7 +11,7 @@ use mio::Waker;
 use super::message::SupervisorEvent;
 use crate::edge::guard::{GuardKey, ask_guard};
 use quorate_base::frame::locations::RecordId;
-use quorate_edge::{Epoch, GuardAnswer, GuardQuestion};
+use quorate_handoff::{Epoch, GuardAnswer, GuardQuestion};
 
 /// How long a guard may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

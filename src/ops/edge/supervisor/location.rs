@@ -19,7 +19,7 @@ use super::schedule::Schedule;
 use super::states::Publisher;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
-use quorate_edge::SupervisorOutput;
+use quorate_handoff::SupervisorOutput;
 use quorate_io::process::end_group;
 
 /// The shortest interval between two reports of a module's status line.

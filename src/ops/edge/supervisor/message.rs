@@ -12,8 +12,8 @@ use super::states::Publisher;
 use quorate_base::frame::locations::{Body, Record};
 use quorate_base::frame::locations::{ModuleRecord, RecordId};
 use quorate_base::text::escape;
-use quorate_edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
-use quorate_edge::{CallId, Checkout, Commit, End, ModuleStart, Response, TaskReport, Token};
+use quorate_handoff::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
+use quorate_handoff::{CallId, Checkout, Commit, End, ModuleStart, Response, TaskReport, Token};
 
 /// The error for a task that was cancelled before a module received it.
 pub(crate) const CANCELLED: &str = "cancelled before a module received it";
@@ -324,7 +324,7 @@ pub enum SupervisorEvent {
     Checkouts(CheckoutResults),
     /// The modules of an edge that run, or that the supervisor has tried to start.
     Starts { modules: Vec<LastStart> },
-    /// The counts of a location's modules have changed. [`quorate_edge::ModuleCounts`] describes them.
+    /// The counts of a location's modules have changed. [`quorate_handoff::ModuleCounts`] describes them.
     Counts { place: usize, failing: u16, edited: u16 },
     /// A message for the operator.
     Told { text: String },

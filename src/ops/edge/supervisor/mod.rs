@@ -49,7 +49,7 @@ pub(crate) use self::states::ModuleStates;
 use self::states::StateCell;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
-use quorate_edge::Act;
+use quorate_handoff::Act;
 use quorate_io::clock::SystemClock;
 use quorate_io::process::{end_group, running};
 

@@ -15,7 +15,7 @@ use super::message::{Answer, ModuleSpec};
 use super::output_buffer::{OutputBuffer, cut};
 use super::states::parse_state;
 use quorate_base::frame::locations::RecordId;
-use quorate_edge::Token;
+use quorate_handoff::Token;
 use quorate_io::process::contain;
 
 /// A longer line of a module's output is split.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::edge::api::views::{OutputPage, to_json};
 use crate::edge::net::secret::random_id;
-use quorate_edge::TASK_TEXT_BYTES_MAX;
+use quorate_handoff::TASK_TEXT_BYTES_MAX;
 
 /// The most bytes of output that are kept. Line ends count, or empty lines would have no limit.
 const KEPT_BYTES_MAX: usize = 32 * 1024;
@@ -85,7 +85,7 @@ pub(super) fn cut(text: &str, bytes_max: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_edge::is_task_text;
+    use quorate_handoff::is_task_text;
 
     /// Reads all lines after the cursor. Returns them, and the number of lines that were missed.
     fn listen(said: &OutputBuffer, at: &mut String) -> (Vec<String>, u64) {

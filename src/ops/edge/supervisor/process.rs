@@ -20,7 +20,7 @@ use super::module::Requester;
 use super::requests::ModuleRequest;
 use crate::edge::guard::GuardKey;
 use quorate_base::types::Nanos;
-use quorate_edge::{Act, Epoch, Token};
+use quorate_handoff::{Act, Epoch, Token};
 use quorate_io::clock::SystemClock;
 use quorate_io::process::{adopt_orphans, end_group, ended_child, kill, reap, running};
 

@@ -17,7 +17,7 @@ use super::repository::{PATCHED, checkout_path};
 use crate::edge::api::views::{ModuleStatus, ProcessStatus, to_json};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
-use quorate_edge::{Act, ModuleState};
+use quorate_handoff::{Act, ModuleState};
 
 /// The most bytes of the last output line, and of the other texts, in a status. Even when they are
 /// escaped, the status fits into an answer.

@@ -13,7 +13,7 @@ use super::guards::{GuardReply, Guards};
 use super::message::{DesiredState, ModuleSpec, SupervisorEvent};
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Act, GuardAnswer, GuardQuestion, Job, ModuleCall, ModuleState, Supervisor, Token,
 };
 
@@ -207,7 +207,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use quorate_edge::{Refusal, SupervisorOutput};
+    use quorate_handoff::{Refusal, SupervisorOutput};
 
     const TOKEN: &str = "4.granted.1";
 

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::message::ModuleSpec;
 use quorate_base::types::Nanos;
-use quorate_edge::TASK_TEXT_BYTES_MAX;
+use quorate_handoff::TASK_TEXT_BYTES_MAX;
 
 /// The module that a state belongs to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use crate::edge::net::panels::{
 };
 use crate::edge::net::secret::random_id;
 use quorate_base::frame::locations::{RecordId, is_id};
-use quorate_edge::{Ask, Change, ClientHello, EdgeFrame, Side, is_task_text};
+use quorate_handoff::{Ask, Change, ClientHello, EdgeFrame, Side, is_task_text};
 use quorate_io::clock::SystemClock;
 
 pub(super) const API: &str = "/location/";

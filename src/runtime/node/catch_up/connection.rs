@@ -13,9 +13,9 @@ use quorate_control::catch_up::wire::{
     LANE_REQUEST_BYTES_MAX, ReadingEnd, decode, encode,
 };
 use quorate_control::catch_up::{RETRANSMISSION_NS, RangeRequest, SnapshotRequest};
-use quorate_host::environment::catch_up::CatchUpStream;
-use quorate_host::environment::tls::{TlsFault, is_tls};
 use quorate_ops::catch_up_rate::Pace;
+use quorate_sdk::environment::catch_up::CatchUpStream;
+use quorate_sdk::environment::tls::{TlsFault, is_tls};
 
 /// A node that connects must send its first frame within this many nanoseconds.
 const FIRST_WORD_NS: u64 = 3 * Nanos::SECOND;

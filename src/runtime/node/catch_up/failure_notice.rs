@@ -9,12 +9,12 @@ use crate::node::process::FAILURE_PREFIX;
 use crate::node::recovery::stored_members::stored_members;
 use quorate_base::types::{Generation, Nanos};
 use quorate_control::catch_up::wire::{CatchUpMessage, CatchUpNodes};
-use quorate_host::config::Settings;
-use quorate_host::environment::catch_up::{CatchUpNet, TcpCatchUp};
-use quorate_host::environment::tls::TlsCatchUp;
-use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
 use quorate_ops::admin::peers::{self, Peer};
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::catch_up::{CatchUpNet, TcpCatchUp};
+use quorate_sdk::environment::tls::TlsCatchUp;
+use quorate_sdk::security::certificates::Credentials;
 
 const TIMEOUT_NS: u64 = Nanos::SECOND;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

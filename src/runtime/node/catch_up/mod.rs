@@ -16,10 +16,10 @@ use crate::node::answer::answer;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::catch_up::{CatchUpInput, CatchUpMachine, Progress};
-use quorate_host::security::certificates::Credentials;
 use quorate_ops::admin::forward::Forwarded;
 use quorate_ops::admin::status::{CatchUp, Transfer};
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::security::certificates::Credentials;
 
 /// How long a command that must not be dropped waits for room in the queue.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -33,15 +33,15 @@ use quorate_control::catch_up::wire::{CatchUpMessage, CatchUpNodes, ReadingEnd};
 use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpRequest, Fetched, MatchAnswer, SnapshotRequest, Source,
 };
-use quorate_host::environment::catch_up::CatchUpNet;
-pub(crate) use quorate_host::environment::tls::TlsFault;
-use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
 use quorate_journal::Disk;
 use quorate_journal::segment::files::LogFiles;
 use quorate_journal::snapshot::incoming::{Incoming, IncomingSettings};
 use quorate_journal::snapshot::outgoing::Outgoing;
 use quorate_ops::catch_up_rate::{Pace, read_range};
+use quorate_sdk::environment::catch_up::CatchUpNet;
+pub(crate) use quorate_sdk::environment::tls::TlsFault;
+use quorate_sdk::security::certificates::Credentials;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);

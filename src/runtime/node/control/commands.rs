@@ -33,9 +33,9 @@ use quorate_base::link::{Layout, Purpose, SharedWords};
 use quorate_base::types::{Chain, Nanos, NodeId, Position, Sequence};
 use quorate_control::catch_up::{CatchUpRequest, RangeRequest};
 use quorate_control::election::CoreStatus;
-use quorate_host::security::directory::Contents;
 use quorate_ops::telemetry::stages;
 use quorate_replica::clients::names::NameFilter;
+use quorate_sdk::security::directory::Contents;
 
 impl ControlThread {
     /// Answers one line from the admin socket or the HTTP server.

@@ -11,8 +11,8 @@ use quorate_control::controller::Admission;
 use quorate_control::datagram::Datagram;
 use quorate_control::message::ControlDatagram;
 use quorate_control::program_message;
-use quorate_host::environment::ControlNetwork;
 use quorate_ops::doctor::NodeState;
+use quorate_sdk::environment::ControlNetwork;
 
 impl ControlThread {
     pub(super) fn receive_datagrams(&mut self, network: &mut AnyControl, now: Nanos) {

@@ -34,7 +34,6 @@ use quorate_base::types::{Commit, Nanos, Timestamp};
 use quorate_control::controller::Input;
 use quorate_control::election::CoreStatus;
 use quorate_control::output::Stop;
-use quorate_host::environment::ControlNetwork;
 use quorate_io::clock::SystemClock;
 use quorate_io::process::cpu::Refused;
 use quorate_io::wake::Waker;
@@ -42,6 +41,7 @@ use quorate_journal::state::node_state::CleanMark;
 use quorate_ops::admin::protocol::Request;
 use quorate_ops::admin::protocol::response::audit_outcome;
 use quorate_ops::admin::vitals::Phase;
+use quorate_sdk::environment::ControlNetwork;
 
 /// Longest sleep, ns. The clock is anchored and the stop flag is checked at least this often.
 const SLEEP_NS: u64 = 50 * Nanos::MILLISECOND;

@@ -43,4 +43,4 @@ mod thread;
 pub use self::ended::Ended;
 pub(crate) use self::sources::{Bell, Sources};
 pub(crate) use self::thread::ControlThread;
-pub use quorate_host::environment::error::SourceError;
+pub use quorate_sdk::environment::error::SourceError;

@@ -13,10 +13,10 @@ use quorate_base::types::{Durable, Nanos, Position};
 use quorate_control::controller::Input;
 use quorate_control::event::Event;
 use quorate_control::output::{Output, Record, Report, Stop};
-use quorate_host::environment::ControlNetwork;
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_journal::state::history_notes::{store_discarded, store_wait};
 use quorate_ops::admin::status::Fork;
+use quorate_sdk::environment::ControlNetwork;
 
 impl ControlThread {
     /// Drains the controller. Returns why the node must end, if it must.

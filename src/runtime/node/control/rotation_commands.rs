@@ -4,8 +4,6 @@ use super::security::rotation::removed;
 use super::thread::ControlThread;
 use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_host::security::certificates::renewal::Holdings;
-use quorate_host::security::key_file::draw_secret;
 use quorate_ops::admin::protocol::codec::Forward;
 use quorate_ops::admin::protocol::response::Exported;
 use quorate_ops::admin::protocol::{Answer, Refusal, Response};
@@ -13,8 +11,10 @@ use quorate_ops::admin::rotation::{
     EdgeWithoutAuthority, MemberKeys, Named, OldKeySession, OldKeyUsers,
 };
 use quorate_replica::clients::key_census::{Census, NAMED_MAX};
-use quorate_stream::auth::keys::{KeyKind, Keyring};
-use quorate_stream::auth::rotation::{self, Nodes, Secrets, outdated};
+use quorate_sdk::security::certificates::renewal::Holdings;
+use quorate_sdk::security::key_file::draw_secret;
+use quorate_transport::auth::keys::{KeyKind, Keyring};
+use quorate_transport::auth::rotation::{self, Nodes, Secrets, outdated};
 
 impl ControlThread {
     fn check_rotation(&self) -> Result<(), Refusal> {

@@ -11,10 +11,10 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use crate::erased::AnyControl;
 use quorate_base::link::Wake;
-use quorate_host::environment::ControlNetwork;
-use quorate_host::environment::error::SourceError;
 use quorate_io::net::peer::Peer;
 use quorate_ops::admin::socket::{AdminSocket, FIRST_TOKEN};
+use quorate_sdk::environment::ControlNetwork;
+use quorate_sdk::environment::error::SourceError;
 
 const SOCKET: Token = Token(0);
 const ADMIN: Token = Token(1);

@@ -7,6 +7,7 @@ use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
 use crate::node::answer::answer;
+use quorate_assembly::staleness::staleness;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::generations::Superseded;
 use quorate_base::link::{CoreRole, Layout, SharedWords};
@@ -15,9 +16,7 @@ use quorate_control::controller::Advice;
 use quorate_control::event::Event;
 use quorate_control::message;
 use quorate_control::monitor::histories::Apart;
-use quorate_host::line_writer::LineWriter;
 use quorate_io::process::resident_bytes;
-use quorate_node::staleness::staleness;
 use quorate_ops::admin::forks;
 use quorate_ops::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
@@ -25,6 +24,7 @@ use quorate_ops::admin::status::{
 };
 use quorate_ops::telemetry::counters;
 use quorate_ops::telemetry::event_sink::EventCode;
+use quorate_sdk::line_writer::LineWriter;
 use quorate_subscription::currency::Verdict;
 
 impl ControlThread {

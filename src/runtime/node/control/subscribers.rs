@@ -8,14 +8,14 @@ use crate::subscription::access::KeyPasswords;
 use crate::subscription::state::SharedState;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_host::client::output_port::key_password;
-use quorate_host::config::Settings;
-use quorate_host::config::inherit::output_addresses;
-use quorate_host::names::{Endpoint, data_endpoints};
 use quorate_ops::admin::status::{Mold, Subscribers};
 use quorate_ops::telemetry::event_sink::EventSink;
-use quorate_stream::auth::keys::Key;
+use quorate_sdk::client::output_port::key_password;
+use quorate_sdk::config::Settings;
+use quorate_sdk::config::inherit::output_addresses;
+use quorate_sdk::names::{Endpoint, data_endpoints};
 use quorate_subscription::currency::{Stale, Verdict};
+use quorate_transport::auth::keys::Key;
 
 const UPDATE_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The shortest time between two events of one code.

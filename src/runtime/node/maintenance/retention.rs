@@ -10,7 +10,6 @@ use crate::node::threads::checked_time::CheckedTime;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_control::message::Envelope;
 use quorate_control::monitor::peer_progress::PeerProgress;
-use quorate_host::config::Settings;
 use quorate_io::disk::archive::{ArchiveFolder, Archiver};
 use quorate_journal::Disk;
 use quorate_journal::segment::retention::Pin;
@@ -21,6 +20,7 @@ use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::retainer::{
     Archive, Paced, Released, Retainer, RetentionEvent, RetentionView,
 };
+use quorate_sdk::config::Settings;
 
 /// The most events that are queued for the control thread.
 const EVENTS_MAX: usize = 16;

@@ -10,12 +10,12 @@ use quorate_base::frame::Predecessor;
 use quorate_base::frame::levels::{LEVEL_5, RUNS_LEVEL};
 use quorate_base::link::Shared;
 use quorate_base::types::{GroupId, Position, Sequence};
-use quorate_host::config::Settings;
 use quorate_journal::Disk;
 use quorate_journal::segment::files::LogFiles;
 use quorate_journal::segment::reader::FrameWalker;
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
+use quorate_sdk::config::Settings;
 
 /// The approximate number of log bytes read in one step.
 const STEP_BYTES: u64 = 256 * 1024;

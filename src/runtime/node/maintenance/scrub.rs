@@ -13,13 +13,13 @@ use quorate_base::link::{RepairCommand, RepairReport, Shared, Wake};
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_control::catch_up::{CatchUpInput, CatchUpRequest};
 use quorate_control::repair::{RepairOutput, Repairs};
-use quorate_host::config::Settings;
 use quorate_journal::Disk;
 use quorate_journal::recovery::RecoveryReport;
 use quorate_journal::repair::scrub::{Flaw, Round, ScrubEvent, Wrong};
 use quorate_journal::repair::worker::RepairWorker;
 use quorate_ops::admin::status::{Scrub, ScrubRound};
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
 
 /// The capacity of each channel. It is ample, because only one repair request is open at a time.
 const MAILBOX_DEPTH: usize = 64;

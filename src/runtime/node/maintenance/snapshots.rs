@@ -19,7 +19,6 @@ use crate::node::threads::cycle_timer::Cycles;
 use quorate_base::link::{Shared, ThreadOf};
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_control::monitor::backlog::BacklogPolicy;
-use quorate_host::config::SnapshotSettings;
 use quorate_io::clock::SystemClock;
 use quorate_io::memory::heap::release_free_memory;
 use quorate_io::process::background;
@@ -31,6 +30,7 @@ use quorate_ops::admin::status::{SNAPSHOTS_FAILED, Snapshot, SnapshotProgress, S
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::progress::Progress;
 use quorate_replica::snapshotter::{SnapshotEvent, Snapshotter};
+use quorate_sdk::config::SnapshotSettings;
 
 /// The longest idle sleep, in nanoseconds. A snapshot request or a shutdown ends it early.
 const LOOK_NS: u64 = 200 * Nanos::MILLISECOND;

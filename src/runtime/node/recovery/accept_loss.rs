@@ -8,8 +8,6 @@ use crate::node::{NodeError, check_service, host, state_limits};
 use quorate_base::frame::Predecessor;
 use quorate_base::generations::may_be_forced_on;
 use quorate_base::types::Position;
-use quorate_host::config::Settings;
-use quorate_host::environment::Storage;
 use quorate_io::disk::files::FileDisk;
 use quorate_journal::recovery::{AcceptedLoss, Advance, VoterHints, accept_loss};
 use quorate_journal::snapshot::Stamp;
@@ -18,6 +16,8 @@ use quorate_machine::service::Service;
 use quorate_machine::session::State;
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::ReplayLog;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::Storage;
 
 pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> VoterHints {
     let own = settings.node.id;

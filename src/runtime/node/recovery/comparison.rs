@@ -17,8 +17,8 @@ use quorate_base::types::{Nanos, NodeId};
 use quorate_control::history::meetings::Comparison;
 use quorate_control::history::statement::Statement;
 use quorate_control::message::PreVoteReply;
-use quorate_host::config::Settings;
-use quorate_host::environment::{ControlNetwork, Host};
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::{ControlNetwork, Host};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(50);

@@ -17,8 +17,6 @@ use quorate_base::types::{NodeId, Position};
 use quorate_control::event::Event;
 use quorate_control::history::meetings::Comparison;
 use quorate_control::rejoin::{OverrideRefusal, may_give_up};
-use quorate_host::config::Settings;
-use quorate_host::environment::Host;
 use quorate_journal::Disk;
 use quorate_journal::recovery::{
     RecoverySettings, Taken, TruncationError, cut_and_report, give_up_all,
@@ -35,6 +33,8 @@ use quorate_machine::service::Service;
 use quorate_ops::admin::forks::NOT_COMPARED;
 use quorate_ops::admin::status::Fork;
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::Host;
 
 #[doc(hidden)]
 pub use self::DiscardPlan as Surplus;

@@ -6,8 +6,6 @@ use std::path::Path;
 
 use crate::node::{NodeError, host};
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
-use quorate_host::config::Settings;
-use quorate_host::environment::Storage;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
@@ -15,6 +13,8 @@ use quorate_io::memory::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
 use quorate_io::random::random_u64;
 use quorate_journal::storage::overlay::Overlay;
 use quorate_journal::{HeapHotTier, HotTier, SegmentMemory, segment_name};
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::Storage;
 
 /// A copy-on-write view of the data directory, and a copy of the hot tier on the heap.
 #[derive(Clone, Copy, Debug)]

@@ -13,6 +13,7 @@ use crate::node::start::bring_up;
 use crate::node::start::open::{Handles, Opened, Opener, boot, recovery};
 use crate::node::start::settings::{node_settings, state_limits};
 use crate::node::{NodeError, NodeOptions, host};
+use quorate_assembly::settings::voter_status;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::history::{HistoryFacts, Plan, Scope, Seen};
 use quorate_base::frame::levels::LEVEL_4;
@@ -30,8 +31,6 @@ use quorate_control::message::PreVoteReply;
 use quorate_control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
 };
-use quorate_host::config::Settings;
-use quorate_host::environment::Host;
 use quorate_io::clock::{Anchor, SystemClock, wall_time};
 use quorate_io::random::random_u64;
 use quorate_journal::hot::HotLog;
@@ -40,13 +39,14 @@ use quorate_journal::state::history_notes::read_wait;
 use quorate_journal::state::node_state::{CleanMark, NODE_STATE_NAME};
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
-use quorate_node::settings::voter_status;
 use quorate_ops::admin::forks;
 use quorate_ops::admin::status::Fork;
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::alone::agreed;
 use quorate_replica::cluster::history::facts;
 use quorate_replica::members::in_force;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::Host;
 
 #[doc(hidden)]
 pub use self::ForcedRecoveryError as SurvivorError;

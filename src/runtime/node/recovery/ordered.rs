@@ -12,10 +12,10 @@ use quorate_base::types::{Generation, NodeId, Position};
 use quorate_control::forced_recovery::online::{
     Conflict, Order, Refusal, Request, Survivor, overwrite_list, recovery_list,
 };
-use quorate_host::config::Settings;
 use quorate_machine::service::Service;
 use quorate_ops::admin::recovery::Progress;
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
 
 const OVERWRITER: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";
 

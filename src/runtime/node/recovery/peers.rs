@@ -14,13 +14,13 @@ use quorate_base::link::Recency;
 use quorate_base::types::{Generation, Leadership, NodeId, Position};
 use quorate_control::forced_recovery::former_voters;
 use quorate_control::message::{PreVoteReply, VoterStatus};
-use quorate_host::config::Settings;
-use quorate_host::environment::Host;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::folders;
 use quorate_journal::recovery::readable_members;
 use quorate_journal::state::service_name;
 use quorate_ops::admin::recovery::silent_majority;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::Host;
 
 /// What the other members have answered.
 #[derive(Debug)]

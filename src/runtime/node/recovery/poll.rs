@@ -25,11 +25,11 @@ use quorate_control::disk::DiskState;
 use quorate_control::history::statement::Statement;
 use quorate_control::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use quorate_control::rejoin::OverrideRefusal;
-use quorate_host::config::Settings;
-use quorate_host::environment::ControlNetwork;
-use quorate_host::names::Names;
 use quorate_io::net::interface::unplugged;
 use quorate_io::random::random_u64;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::ControlNetwork;
+use quorate_sdk::names::Names;
 
 /// How long to wait for answers from the other members.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,9 +5,9 @@ use crate::node::start::open::recovery;
 use crate::node::{NodeError, host};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::types::Position;
-use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_journal::recovery::readable_members;
+use quorate_sdk::config::Settings;
 
 /// Makes the node use the configuration's member addresses instead of the logged ones from its
 /// next start. The first leader then logs them, which ends the override. No entry is changed.

@@ -7,12 +7,12 @@ use crate::node::recovery::divergence;
 use quorate_base::frame::Predecessor;
 use quorate_base::link::NoWake;
 use quorate_base::types::{Position, Sequence};
-use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_journal::output::{OutputSettings, OutputStore, QueueWakers};
 use quorate_journal::segment::files::gone_below;
 use quorate_journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
 
 /// The snapshot that the state is rebuilt from, or the start of the log.
 #[derive(Clone, Copy, Debug, Default)]

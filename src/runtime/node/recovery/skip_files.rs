@@ -5,11 +5,11 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use quorate_base::frame::entry_id::EntryId;
-use quorate_host::environment::error::NodeError;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SkipFiles, TextFiles};
+use quorate_sdk::environment::error::NodeError;
 
 /// No file is read beyond this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -26,12 +26,12 @@ use quorate_base::types::{Generation, NodeId};
 use quorate_control::catch_up::CatchUpRequest;
 use quorate_control::repair::RepairOutput;
 use quorate_control::repair::startup::{Progress, StartupRepair, peers};
-use quorate_host::config::Settings;
 use quorate_io::clock::SystemClock;
 use quorate_journal::Disk;
 use quorate_journal::recovery::{DamagedRange, readable_members};
 use quorate_journal::repair::worker::RepairWorker;
 use quorate_ops::telemetry::event_sink::{EventSink, Outputs};
+use quorate_sdk::config::Settings;
 
 /// Sleep when there is nothing to do.
 const IDLE_SLEEP: Duration = Duration::from_millis(1);

@@ -5,15 +5,15 @@ use crate::erased::{AnyDisk, AnyHotTier, AnyNetwork, AnyService, AnyView, downca
 use crate::node::threads::query_shield;
 use crate::node::threads::{CoreThread, SegmentAllocatorThread};
 use crossbeam_channel::Receiver;
-use quorate_host::config::Settings;
-use quorate_host::environment::{Environment, LiveNetwork, MemoryOf};
+use quorate_assembly::parts::{Connections, ControlStart, Parts, RecoveredLog, ReplayedState};
+use quorate_assembly::settings::NodeSettings;
 use quorate_io::clock::SystemClock;
 use quorate_journal::SegmentMemory;
 use quorate_journal::recovery::Recovered;
 use quorate_journal::sync::Syncer;
 use quorate_machine::service::Service;
-use quorate_node::parts::{Connections, ControlStart, Parts, RecoveredLog, ReplayedState};
-use quorate_node::settings::NodeSettings;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::{Environment, LiveNetwork, MemoryOf};
 use std::borrow::Cow;
 
 /// A program's service, and the code that builds a core for it.

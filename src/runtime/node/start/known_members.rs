@@ -11,10 +11,10 @@ use std::path::Path;
 
 use super::open::{Opened, recovery};
 use quorate_base::types::Position;
-use quorate_host::config::Settings;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::folders;
 use quorate_journal::recovery::readable_members;
+use quorate_sdk::config::Settings;
 
 /// `settings`, with the members of the newest list that was set aside, if the node needs those.
 pub(super) fn complete(settings: &Settings, opened: &Opened) -> Settings {

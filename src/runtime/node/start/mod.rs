@@ -26,8 +26,9 @@ use crate::node::recovery::skip_files::{DataDirectory, skip_files};
 use crate::node::threads::output::report_start;
 use crate::node::threads::panic_guard::{Activity, PanicGuard};
 use crate::node::threads::placement::Placement;
+use quorate_assembly::parts::ReplayedState;
+use quorate_assembly::replay::{OutputSetup, Progress, Replay, replay};
 use quorate_base::types::Applied;
-use quorate_host::config::Settings;
 use quorate_io::clock_sync::ClockSync;
 use quorate_io::disk::custom_storage;
 use quorate_journal::output::QueueWakers;
@@ -36,8 +37,6 @@ use quorate_journal::state::service_name;
 use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
-use quorate_node::parts::ReplayedState;
-use quorate_node::replay::{OutputSetup, Progress, Replay, replay};
 use quorate_ops::admin::vitals::Phase;
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::recorder::Records;
@@ -45,6 +44,7 @@ use quorate_replica::maintenance::skip_files::{SkipFiles, Unapplied};
 use quorate_replica::maintenance::skip_startup::ReplayFailure;
 use quorate_replica::snapshotter::Snapshotter;
 use quorate_replica::{ReplayLog, stop_in};
+use quorate_sdk::config::Settings;
 
 impl Node {
     pub(super) fn start_with(

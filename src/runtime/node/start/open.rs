@@ -16,11 +16,9 @@ use crate::node::recovery::skip_files::skip_files;
 use crate::node::recovery::startup_repair::{Damaged, mend};
 use crate::node::threads::monitoring::Monitoring;
 use crate::node::{MARKER_NAMES, NodeError, NodeOptions, description, host};
+use quorate_assembly::replay::{Recovery, RecoveryStart, recover};
 use quorate_base::link::{Shared, Wake};
 use quorate_base::types::{CutEpoch, Generation, Incarnation, Position};
-use quorate_host::config::Settings;
-use quorate_host::environment::CatchUpNet;
-use quorate_host::security::key_file::NUMBERS_NAME;
 use quorate_io::disk::archive::ArchiveFolder;
 use quorate_io::disk::custom_storage;
 use quorate_io::disk::custom_transport::{self, CustomTransport};
@@ -35,11 +33,13 @@ use quorate_journal::state::divergence::PARTING_NAME;
 use quorate_journal::state::node_state::{NodeState, NodeStateStore};
 use quorate_journal::state::service_name;
 use quorate_journal::{Disk, HotTier, parse_segment_name};
-use quorate_node::replay::{Recovery, RecoveryStart, recover};
 use quorate_ops::telemetry::event_queue::EventQueue;
 use quorate_ops::telemetry::event_sink::{
     EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
 };
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::CatchUpNet;
+use quorate_sdk::security::key_file::NUMBERS_NAME;
 
 /// The entries of a data directory other than the log and the node state. Directories end in `/`.
 pub const OWN_NAMES: [&str; 10] = [
@@ -107,7 +107,7 @@ pub(crate) struct Opener<'a> {
 pub fn check_configured_service(
     settings: &Settings,
     service: &str,
-) -> Result<(), quorate_host::config::ConfigErrors> {
+) -> Result<(), quorate_sdk::config::ConfigErrors> {
     let (disk, group) = (BesideDisk::new(&settings.node.data_dir), &settings.group);
     let is_own = || service_name::owner(&disk, group.id).is_some_and(|owner| owner == service);
     let is_refused = || service_name::check(&disk, group.id, group.segment_bytes, service).is_err();

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use crate::node::{NodeError, NodeOptions};
 use quorate_base::types::NodeId;
-use quorate_host::config::Settings;
-use quorate_host::names::Names;
 use quorate_io::net::interface::{interfaces, unplugged};
 use quorate_ops::terminal::complain;
+use quorate_sdk::config::Settings;
+use quorate_sdk::names::Names;
 
 /// How long a node waits for its own name. A restarted pod's record can be stale for a while.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -10,8 +10,8 @@ use crate::node::control::Ended;
 use crate::node::recovery::force_new_cluster::take_over;
 use crate::node::recovery::ordered::Stopped;
 use crate::node::{Node, NodeError, NodeOptions};
-use quorate_host::config::Settings;
 use quorate_io::memory::hot_tier::Cleanup;
+use quorate_sdk::config::Settings;
 
 /// Everything that starts a node, the first time and again.
 pub struct Launcher {

@@ -3,6 +3,7 @@
 use crate::node::answer::answer;
 use crate::node::catch_up::transport::TransferSettings;
 use crate::node::control::cluster::address_book::configured;
+use quorate_assembly::settings::{NodeMember, NodeSettings, Seeds};
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::limits::TERM_STARTS_MAX;
@@ -11,7 +12,6 @@ use quorate_base::types::Nanos;
 use quorate_control::constants::Constant;
 use quorate_control::election::Mutants;
 use quorate_control::repair::Repairs;
-use quorate_host::config::{MemberSettings, Settings};
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_io::random::random_u64;
 use quorate_journal::Disk;
@@ -22,10 +22,10 @@ use quorate_journal::segment::allocator::AllocatorSettings;
 use quorate_journal::state::description::Description;
 use quorate_machine::service::ServiceKind;
 use quorate_machine::session::{SessionLimits, StateLimits};
-use quorate_node::settings::{NodeMember, NodeSettings, Seeds};
 use quorate_ops::admin::status::Identity;
 use quorate_replica::retainer::RetainerSettings;
 use quorate_replica::snapshotter::SnapshotSettings;
+use quorate_sdk::config::{MemberSettings, Settings};
 
 /// The initial limits of the replicated state. A log must be replayed with the limits that it began with.
 #[must_use]

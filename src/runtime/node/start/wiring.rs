@@ -57,11 +57,9 @@ use crate::node::threads::{
 };
 use crate::node::{NodeError, NodeOptions, host};
 use crate::subscription::server::{Links, Server};
+use quorate_assembly::parts::{Connections, RecoveredLog, ReplayedState};
+use quorate_assembly::settings::NodeSettings;
 use quorate_base::link::{CoreWakers, Shared, Wake};
-use quorate_host::config::{EdgeSettings, Settings};
-use quorate_host::environment::CatchUpNet;
-use quorate_host::idle::Idler;
-use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
 use quorate_io::disk::archive::ArchiveFolder;
 use quorate_io::wake::{Parker, Waker, parking};
@@ -71,8 +69,6 @@ use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::Service;
 use quorate_machine::service::schema::BuildSchema;
 use quorate_machine::session::State;
-use quorate_node::parts::{Connections, RecoveredLog, ReplayedState};
-use quorate_node::settings::NodeSettings;
 use quorate_ops::edge::leader::LocationHandler;
 use quorate_ops::edge::leader::log_server::LogServer;
 use quorate_ops::edge::net::listener::{EdgeListener, node_server};
@@ -84,6 +80,10 @@ use quorate_replica::maintenance::output_start::StartedOutput;
 use quorate_replica::maintenance::recorder::Records;
 use quorate_replica::retainer::Retainer;
 use quorate_replica::snapshotter::Snapshotter;
+use quorate_sdk::config::{EdgeSettings, Settings};
+use quorate_sdk::environment::CatchUpNet;
+use quorate_sdk::idle::Idler;
+use quorate_sdk::security::certificates::Credentials;
 
 /// How often the designated primary's wait is doubled after failed attempts to continue alone.
 const SOLO_DOUBLINGS_MAX: u32 = 7;

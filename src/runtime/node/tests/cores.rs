@@ -2,9 +2,9 @@
 
 use super::{Pair, settings};
 use crate::node::start::settings::node_settings;
+use quorate_assembly::settings::NodeSettings;
 use quorate_base::link::{CoreEvent, CoreToControl, Identity};
 use quorate_base::types::{Generation, Incarnation, Nanos, NodeId, Term};
-use quorate_node::settings::NodeSettings;
 use quorate_replica::rig::{Faults, STEP_NS, World, address};
 
 /// A group of three, with a leader, and with all of its log applied everywhere.

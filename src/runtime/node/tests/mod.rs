@@ -14,10 +14,10 @@ use quorate_base::link::{CoreRole, SharedWords};
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_control::constants::Constant;
 use quorate_control::election::rig;
-use quorate_host::config::{ConfigBuilder, KEYS, Settings};
 use quorate_journal::rig::Rig;
 use quorate_journal::state::node_state::NodeState;
 use quorate_replica::rig::{GROUP, leadership};
+use quorate_sdk::config::{ConfigBuilder, KEYS, Settings};
 
 /// A key and its value as text.
 type Pair<'a> = (&'a str, &'a str);

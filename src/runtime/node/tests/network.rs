@@ -11,12 +11,12 @@ use crate::node::NodeError;
 use quorate_base::limits::DATAGRAM_HEADER_BYTES;
 use quorate_base::link::NoWake;
 use quorate_base::types::{Leadership, NodeId};
-use quorate_host::environment::{Host, Transport};
 use quorate_io::net::error::NetworkError;
 use quorate_io::net::udp::UdpNetwork;
 use quorate_replica::rig::GROUP;
-use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind};
-use quorate_stream::transport::network::{Destination, Network};
+use quorate_sdk::environment::{Host, Transport};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate_transport::stream::network::{Destination, Network};
 
 /// The network of one node, opened as a node opens it.
 fn open(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> Result<UdpNetwork, NetworkError> {

@@ -10,14 +10,14 @@ use super::slow_batches::BatchWatch;
 use super::{Common, SyncWaker, query_shield};
 use quorate_base::link::{Shared, ThreadOf};
 use quorate_base::types::Nanos;
-use quorate_host::config::ThreadSettings;
-use quorate_host::environment::LiveNetwork;
-use quorate_host::idle::{Deadlines, IdleKind, Idler};
 use quorate_io::clock::{SystemClock, WallOffset};
 use quorate_io::memory::reserve::Reserve;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_replica::{Core, Now};
+use quorate_sdk::config::ThreadSettings;
+use quorate_sdk::environment::LiveNetwork;
+use quorate_sdk::idle::{Deadlines, IdleKind, Idler};
 
 /// How often the core thread publishes its counters, in nanoseconds.
 const COUNTERS_NS: u64 = 5 * Nanos::MILLISECOND;
@@ -147,7 +147,7 @@ fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
 
 /// The core thread's idle strategy.
 pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
-    use quorate_host::config::Idle;
+    use quorate_sdk::config::Idle;
     match settings.idle {
         Idle::Adaptive if settings.dedicated => IdleKind::Spin,
         Idle::Adaptive => IdleKind::Adaptive,

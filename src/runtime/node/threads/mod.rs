@@ -28,8 +28,6 @@ use self::disk_activity::DiskActivity;
 use crate::erased::{AnyDisk, AnyView};
 use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
 use quorate_base::types::{Nanos, Position};
-use quorate_host::config::Settings;
-use quorate_host::idle::poll_for;
 use quorate_io::clock::SystemClock;
 use quorate_io::process::background;
 use quorate_io::wake::{Parker, Waker, Woke};
@@ -37,6 +35,8 @@ use quorate_journal::HotTier;
 use quorate_journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
 use quorate_journal::sync::Syncer;
 use quorate_ops::telemetry::histogram::Histogram;
+use quorate_sdk::config::Settings;
+use quorate_sdk::idle::poll_for;
 
 /// The longest sleep of an idle sync thread, in nanoseconds. New entries or a shutdown wake it.
 const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 #[cfg(feature = "http")]
 use crate::node::NodeError;
-use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_ops::admin::health_socket::HealthSocket;
 use quorate_ops::admin::vitals::{Phase, Vitals};
@@ -13,6 +12,7 @@ use quorate_ops::admin::vitals::{Phase, Vitals};
 use quorate_ops::http::bridge::ControlEnd;
 #[cfg(feature = "http")]
 use quorate_ops::http::server::HttpServer;
+use quorate_sdk::config::Settings;
 
 /// The threads end when this is dropped.
 #[derive(Default)]

@@ -3,9 +3,9 @@
 //! A new thread inherits the CPUs of the thread that starts it. So the starting thread moves to the background CPUs while it
 //! builds the node, and every thread stays there unless it is placed elsewhere.
 
-use quorate_host::config::ThreadSettings;
 use quorate_io::process::background::Unthrottled;
 use quorate_io::process::cpu::{self, Refused};
+use quorate_sdk::config::ThreadSettings;
 
 /// Keeps the calling thread on the background CPUs until it is dropped.
 pub struct Placement {

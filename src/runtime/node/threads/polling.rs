@@ -5,8 +5,8 @@
 
 use super::idle_kind;
 use quorate_base::types::Nanos;
-use quorate_host::config::ThreadSettings;
-use quorate_host::idle::IdleKind;
+use quorate_sdk::config::ThreadSettings;
+use quorate_sdk::idle::IdleKind;
 
 /// The longest sleep of a thread that the core does not wake, in nanoseconds.
 pub(super) const NAP_NS: u64 = 5 * Nanos::MILLISECOND;

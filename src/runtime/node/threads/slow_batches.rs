@@ -10,8 +10,6 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::longest_cycle::Cycle;
 use quorate_base::types::Nanos;
-use quorate_host::config::Settings;
-use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter, STACK_BYTES};
 use quorate_io::clock::WallOffset;
 use quorate_io::process::cpu::{RunQueue, ThreadNumber};
 use quorate_journal::SegmentMemory;
@@ -19,7 +17,9 @@ use quorate_machine::service::Service;
 use quorate_ops::telemetry::slow_files::{SlowFiles, SlowRecord};
 use quorate_replica::Core;
 use quorate_replica::waits::{Hold, LastCycle, Opening, Waits, Window};
-use quorate_stream::transport::network::Network;
+use quorate_sdk::config::Settings;
+use quorate_sdk::line_writer::{FLUSH_TIMEOUT, LineWriter, STACK_BYTES};
+use quorate_transport::stream::network::Network;
 
 /// The most windows that wait for the control thread. They cover at least 0.4 seconds.
 const WINDOWS_MAX: usize = 2048;

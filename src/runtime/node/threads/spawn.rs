@@ -19,13 +19,13 @@ use crate::node::start::application::{RunAllocator, RunCore};
 use crate::node::start::wiring::Edges;
 use crate::node::{NodeError, host};
 use crate::subscription::server::Server;
-use quorate_host::config::{Scheduling, Settings};
 use quorate_io::disk::files::FileDisk;
 use quorate_io::memory::reserve::reserve;
 use quorate_io::process::background;
 use quorate_io::process::cpu::{self, Refused};
 use quorate_io::process::panic_shield::Shield;
 use quorate_machine::service::ServiceKind;
+use quorate_sdk::config::{Scheduling, Settings};
 
 /// The core thread's `SCHED_FIFO` priority: above ordinary threads, and below the kernel's own.
 const FIFO_PRIORITY: u8 = 10;

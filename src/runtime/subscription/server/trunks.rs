@@ -10,7 +10,7 @@ use super::Server;
 use crate::subscription::peer::Peer;
 use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::types::Nanos;
-use quorate_host::subscription::trunk::{Branch, News, Trunk};
+use quorate_sdk::subscription::trunk::{Branch, News, Trunk};
 use quorate_subscription::server::{Connection, LAG_WAIT_NS};
 
 /// A trunk takes one place of `output.subscribers_max`. All trunks together may have this many

@@ -19,7 +19,7 @@ use super::world::EdgeWorld;
 use crate::Violation;
 use quorate_base::frame::locations::Body;
 use quorate_base::types::Nanos;
-use quorate_edge::{Claim, ClusterRecord, Side, Token};
+use quorate_handoff::{Claim, ClusterRecord, Side, Token};
 
 /// The interval between the modules' device actions, ns.
 pub(super) const ACTS_NS: u64 = 200 * Nanos::MILLISECOND;

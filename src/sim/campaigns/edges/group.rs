@@ -10,7 +10,7 @@ use quorate_base::frame::locations::{
     AssignmentRecord, Body, Kept, Ordered, Record, RecordId, RecordKind,
 };
 use quorate_base::types::{Generation, Leadership, Nanos, Sequence, Term, Timestamp};
-use quorate_edge::{Claim, ClusterLocations, Epoch, LinkId, LocationsOutput, Token};
+use quorate_handoff::{Claim, ClusterLocations, Epoch, LinkId, LocationsOutput, Token};
 use quorate_machine::session::Locations;
 
 /// Modules of a location, on a node or at the edge.

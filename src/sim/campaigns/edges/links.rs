@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::world::{EdgeWorld, Event};
 use quorate_base::types::Nanos;
-use quorate_edge::{HandoffMessage, LinkId};
+use quorate_handoff::{HandoffMessage, LinkId};
 
 /// The retransmission delay of a lost packet, ns.
 const RESENT_NS: u64 = 200 * Nanos::MILLISECOND;

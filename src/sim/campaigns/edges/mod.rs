@@ -2,8 +2,8 @@
 //!
 //! The cluster is simplified. Its committed log is one shared list, and leaders are replaced at random;
 //! the main simulator tests the real consensus code. Ownership is decided by production code: the
-//! leader's [`ClusterLocations`](quorate_edge::ClusterLocations) over its own copy of the location table, the edge agents
-//! ([`Agent`](quorate_edge::Agent)), and the fencing guards ([`Guard`](quorate_edge::Guard)).
+//! leader's [`ClusterLocations`](quorate_handoff::ClusterLocations) over its own copy of the location table, the edge agents
+//! ([`Agent`](quorate_handoff::Agent)), and the fencing guards ([`Guard`](quorate_handoff::Guard)).
 //!
 //! # Invariants
 //!

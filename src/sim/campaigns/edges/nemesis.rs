@@ -5,7 +5,7 @@ use super::world::{EdgeWorld, Event};
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::locations::{Body, LocationRecord, Ordered, Record};
 use quorate_base::types::Nanos;
-use quorate_edge::{Guard, LocationRequest, Side};
+use quorate_handoff::{Guard, LocationRequest, Side};
 
 /// The names under which a campaign counts the faults and operator actions.
 pub const EDGE_FAULTS: &[&str] = &[

@@ -16,7 +16,7 @@ use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
 use quorate_base::frame::locations::{Body, LocationRecord, Record, RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Checkout, CheckoutState, Commit, EdgeCode, EdgeReport, LinkId, ModuleStart, Side,
 };
 

@@ -5,7 +5,7 @@ use super::plan::{EdgeFlaw, EdgePlan};
 use super::run_edges;
 use super::world::EdgeWorld;
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Assignment, Claim, Epoch, LeaderReport, LocationRequest, Profile, Side, Site, SiteInput,
     SiteOutput, Situation, Token, next_life,
 };

@@ -7,7 +7,7 @@ use super::world::{EdgeWorld, Event};
 use crate::host::clock::Clock;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
-use quorate_edge::{
+use quorate_handoff::{
     Agent, AgentOutput, Claim, Epoch, Guard, LinkId, SILENCE_NS, SiteRecord, Token,
 };
 

@@ -18,7 +18,7 @@ use crate::{Coverage, Violation};
 use quorate_base::frame::locations::{Body, LocationRecord, Ordered, Record, Text};
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Timestamp};
-use quorate_edge::{Epoch, LinkId, Token};
+use quorate_handoff::{Epoch, LinkId, Token};
 
 /// The number of cluster nodes.
 const NODES: usize = 3;

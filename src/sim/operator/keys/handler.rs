@@ -15,9 +15,9 @@ use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, NodeId, Sequence};
 use quorate_control::controller::Controller;
 use quorate_replica::clients::key_census::{Census, KeyCensus};
-use quorate_stream::auth::authenticator::KeyRefusal;
-use quorate_stream::auth::keys::{KeyKind, Keyring};
-use quorate_stream::auth::rotation::{self, Nodes, Phase, Progress, outdated};
+use quorate_transport::auth::authenticator::KeyRefusal;
+use quorate_transport::auth::keys::{KeyKind, Keyring};
+use quorate_transport::auth::rotation::{self, Nodes, Phase, Progress, outdated};
 
 /// The numbers of the two kinds of message.
 const OFFER: u64 = 1;

@@ -30,8 +30,8 @@ use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_replica::clients::key_census::Census;
-use quorate_stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
-use quorate_stream::auth::rotation::{self, Progress, Secrets};
+use quorate_transport::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate_transport::auth::rotation::{self, Progress, Secrets};
 
 /// The mean number of the operator's steps during the faults.
 const STEPS: u64 = 60;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use quorate_base::types::Nanos;
 use quorate_client::Outcome;
-use quorate_host::client::file::ClientConfig;
-use quorate_host::client::session::UdpClient;
-use quorate_host::client::shared::Client;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::session::UdpClient;
+use quorate_sdk::client::shared::Client;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 

@@ -5,8 +5,8 @@ use super::*;
 use crate::net::faults::FaultSettings;
 use crate::net::udp::{UdpNetwork, UdpSettings};
 use quorate_base::limits::DATAGRAM_BYTES_DEFAULT;
-use quorate_stream::auth::keys::{Key, SECRET_BYTES};
-use quorate_stream::transport::network::Network;
+use quorate_transport::auth::keys::{Key, SECRET_BYTES};
+use quorate_transport::stream::network::Network;
 
 const GROUP: GroupId = GroupId(7);
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -12,7 +12,7 @@ use super::running::{ModuleRequest, Requester};
 use crate::edge::supervisor::calls::GRACE_NS;
 use crate::edge::supervisor::message::{Answer, CallRequest, SupervisorEvent};
 use quorate_base::types::Nanos;
-use quorate_edge::{CALLS_MAX, ModuleCall};
+use quorate_handoff::{CALLS_MAX, ModuleCall};
 
 /// How often a module that waits for an answer checks whether it must stop.
 const LOOK: Duration = Duration::from_millis(20);

@@ -29,7 +29,7 @@ use crate::edge::guard::GuardKey;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
-use quorate_edge::{Act, Epoch, SupervisorOutput, Terms};
+use quorate_handoff::{Act, Epoch, SupervisorOutput, Terms};
 use quorate_io::clock::SystemClock;
 
 /// The longest sleep: normally, and while a module is ending.

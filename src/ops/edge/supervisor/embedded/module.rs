@@ -11,7 +11,7 @@ use super::calls::CallChannel;
 use crate::edge::api::requests::RequestEnd;
 use crate::edge::supervisor::message::{CallRequest, ModuleSpec};
 use crate::edge::supervisor::states::StateCell;
-use quorate_edge::Token;
+use quorate_handoff::Token;
 use quorate_io::clock::SystemClock;
 
 /// A module that runs on its own thread inside this process.

@@ -14,7 +14,7 @@ use crate::edge::supervisor::requests::UPDATE_NS;
 use crate::edge::supervisor::states::StateCell;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
-use quorate_edge::{Act, CALLS_MAX};
+use quorate_handoff::{Act, CALLS_MAX};
 
 /// Sends events and results to the supervisor's parent, from any thread.
 #[derive(Clone)]

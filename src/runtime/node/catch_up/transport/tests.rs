@@ -10,9 +10,9 @@ use std::time::Instant;
 use super::*;
 use quorate_base::limits::SEGMENT_BYTES_MIN;
 use quorate_base::link::{NoWake, SharedWords};
-use quorate_host::environment::catch_up::{CatchUpStream, TcpCatchUp};
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::test_directory::TestDirectory;
+use quorate_sdk::environment::catch_up::{CatchUpStream, TcpCatchUp};
 
 const FOLLOWER: NodeId = NodeId(0);
 const LEADER: NodeId = NodeId(1);

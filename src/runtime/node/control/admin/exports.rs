@@ -4,11 +4,11 @@
 
 use crate::node::control::security::certificates::CertificateHandler;
 use quorate_base::frame::locations::RecordId;
-use quorate_host::config::Settings;
 use quorate_ops::admin::protocol::response::Exported;
 use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 use quorate_ops::edge::guard::GuardKey;
-use quorate_stream::auth::keys::Keyring;
+use quorate_sdk::config::Settings;
+use quorate_transport::auth::keys::Keyring;
 
 #[derive(Debug)]
 pub(crate) struct Exports {

@@ -16,11 +16,11 @@ use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{ControlToCore, Wake};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::Changes;
-use quorate_host::config::{MemberSettings, Settings};
-use quorate_host::names::{Endpoint, Names, Resolution};
 use quorate_io::disk::ownership::Owner;
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
+use quorate_sdk::config::{MemberSettings, Settings};
+use quorate_sdk::names::{Endpoint, Names, Resolution};
 
 /// Written by `quorate readdress`: the configuration's addresses override the logged ones.
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";

@@ -17,9 +17,9 @@ use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Leadership, Nanos, NodeId};
 use quorate_control::controller::Controller;
 use quorate_control::election::Election;
-use quorate_host::config::Settings;
-use quorate_host::environment::catch_up::dial;
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::catch_up::dial;
 
 /// Lifetime of one connection. The leader closes a connection that is silent for three seconds.
 const RENEW_NS: u64 = 2 * Nanos::SECOND;

@@ -10,11 +10,11 @@ use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::MembershipChange;
 use quorate_control::controller::Controller;
 use quorate_control::sites::edit::SiteEdit;
-use quorate_host::names::Endpoint;
 use quorate_ops::admin::members::ChangeAccepted;
 use quorate_ops::admin::protocol::{
     Addresses, Answer, MemberAction, MemberRequest, Refusal, Response,
 };
+use quorate_sdk::names::Endpoint;
 
 /// The longest time for which the leader keeps a change open.
 const WAIT_MS_MAX: u64 = 600_000;

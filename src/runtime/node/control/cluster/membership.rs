@@ -15,10 +15,10 @@ use quorate_base::link::{CoreRole, ListInForce, SharedWords, Wake};
 use quorate_base::types::{Commit, Nanos, NodeId, Position};
 use quorate_control::changes::{ChangeProgress, Changes};
 use quorate_control::controller::{Controller, Input};
-use quorate_host::config::Settings;
 use quorate_ops::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
 use quorate_ops::admin::protocol::codec::to_json;
 use quorate_ops::telemetry::event_sink::{AuditOutcome, EventSink};
+use quorate_sdk::config::Settings;
 
 /// The members' addresses.
 pub(crate) struct Membership {

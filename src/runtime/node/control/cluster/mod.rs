@@ -28,7 +28,7 @@ use self::settings::ClusterSettings;
 use self::shutdown::GroupStop;
 use self::skip::SkipHandler;
 use crate::node::recovery::forced_state::SharedForced;
-use quorate_host::config::Settings;
+use quorate_sdk::config::Settings;
 
 pub(crate) struct Cluster {
     pub(super) members: Membership,

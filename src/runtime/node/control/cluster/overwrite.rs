@@ -13,11 +13,11 @@ use quorate_base::types::Leadership;
 use quorate_control::controller::Controller;
 use quorate_control::forced_recovery::online::{Startup, startup};
 use quorate_control::forced_recovery::overwrite::Modes;
-use quorate_host::config::Settings;
 use quorate_io::disk::set_aside::folders;
 use quorate_journal::Disk;
 use quorate_journal::state::history_notes::{read_discarded, read_wait};
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
 
 pub(crate) struct OverwriteHandler {
     state: SharedForced,

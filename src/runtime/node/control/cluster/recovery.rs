@@ -15,7 +15,6 @@ use quorate_control::controller::{Controller, Surplus};
 use quorate_control::forced_recovery::online::{Conflict, Request};
 use quorate_control::forced_recovery::survivor;
 use quorate_control::monitor::disk::DiskState;
-use quorate_host::config::Settings;
 use quorate_io::random::random_u64;
 use quorate_ops::admin::forks;
 use quorate_ops::admin::protocol::response::OfferedPlan;
@@ -23,6 +22,7 @@ use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 use quorate_ops::admin::recovery::{
     Plan, PlanRequest, PlannedMember, Progress, SurplusState, silent_majority, time_text,
 };
+use quorate_sdk::config::Settings;
 
 /// A plan that nobody has asked for during this time is dropped.
 const HELD_NS: u64 = 10 * Nanos::SECOND;

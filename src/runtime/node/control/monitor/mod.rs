@@ -27,12 +27,12 @@ use crate::node::threads::run_queue::RunQueueWatch;
 use quorate_base::link::SharedWords;
 use quorate_base::types::Nanos;
 use quorate_control::controller::Controller;
-use quorate_host::config::Settings;
 use quorate_io::clock::SystemClock;
 use quorate_ops::admin::status::Identity;
 use quorate_ops::doctor::Responder;
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_ops::telemetry::histogram::Histogram;
+use quorate_sdk::config::Settings;
 
 pub(crate) struct Monitor {
     pub(crate) identity: Identity,

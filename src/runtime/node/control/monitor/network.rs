@@ -13,12 +13,12 @@ use quorate_base::types::{Leadership, Nanos, NodeId};
 use quorate_control::changes::Changes;
 use quorate_control::election::Election;
 use quorate_control::monitor::histories::Histories;
-use quorate_host::config::{Settings, TransportKind};
 use quorate_io::net::udp::kernel_drops;
 use quorate_ops::admin::status::MemberTransport;
 use quorate_ops::telemetry::event_sink::EventSink;
-use quorate_stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
-use quorate_stream::transport::network::PathOptions;
+use quorate_sdk::config::{Settings, TransportKind};
+use quorate_transport::stream::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
+use quorate_transport::stream::network::PathOptions;
 
 /// How long a member must lack multicast, or the whole log, before that is reported.
 const PATIENCE_NS: u64 = 2 * Nanos::SECOND;

@@ -12,20 +12,20 @@ use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::{TlsFailure, TlsFault};
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{GroupId, Nanos, NodeId};
-use quorate_host::config::Settings;
-use quorate_host::security::certificates::renewal::{self, Holdings, RenewalError};
-use quorate_host::security::certificates::{
-    CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
-};
-use quorate_host::security::key_file::{
-    NotWritable, behind_links, check_writable, read_secret, write_secret,
-};
 use quorate_ops::admin::peers;
 use quorate_ops::admin::peers::Peer;
 use quorate_ops::admin::protocol::response::Exported;
 use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 use quorate_ops::edge::leader::LocationHandler;
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
+use quorate_sdk::security::certificates::renewal::{self, Holdings, RenewalError};
+use quorate_sdk::security::certificates::{
+    CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
+};
+use quorate_sdk::security::key_file::{
+    NotWritable, behind_links, check_writable, read_secret, write_secret,
+};
 
 /// Shortest time between two events about refusals of one kind, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

@@ -6,7 +6,7 @@
 
 use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_stream::auth::keys::Encryption;
+use quorate_transport::auth::keys::Encryption;
 
 /// How long a member's last datagram counts, in nanoseconds. Members announce twice a second.
 const HEARD_NS: u64 = 3 * Nanos::SECOND;

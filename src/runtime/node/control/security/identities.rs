@@ -12,8 +12,6 @@ use quorate_base::frame::output::IdentityName;
 use quorate_base::limits::{GRANTS_MAX, IDENTITIES_MAX};
 use quorate_base::link::ControlToCore;
 use quorate_base::types::GroupId;
-use quorate_host::security::credential::{Credential, hmac_sha256, soup_user};
-use quorate_host::security::directory::{Contents, Directory};
 use quorate_io::random::random_u64;
 use quorate_machine::service::identities::{Issued, Registry};
 use quorate_ops::admin::protocol::response::{
@@ -24,9 +22,11 @@ use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::identities::IdentityLink;
 use quorate_replica::clients::key_census::KeyCensus;
 use quorate_replica::clients::names::NameLink;
-use quorate_stream::auth::identity_keys::IdentityKeys;
-use quorate_stream::auth::keys::Keyring;
-use quorate_stream::auth::proof::Issuers;
+use quorate_sdk::security::credential::{Credential, hmac_sha256, soup_user};
+use quorate_sdk::security::directory::{Contents, Directory};
+use quorate_transport::auth::identity_keys::IdentityKeys;
+use quorate_transport::auth::keys::Keyring;
+use quorate_transport::auth::proof::Issuers;
 
 /// Changes that may wait for the core.
 const CHANGES_MAX: usize = 64;

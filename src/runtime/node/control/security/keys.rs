@@ -16,20 +16,20 @@ use quorate_base::frame::levels::ENCRYPTION_LEVEL;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_control::message::is_ours;
-use quorate_host::config::Settings;
-use quorate_host::environment::error::NodeError;
-use quorate_host::security::key_file::{
-    KeyFileError, NotWritable, behind_links, check_writable, first_number, first_probe_number,
-    read_keys, write_keys,
-};
 use quorate_io::net::cipher::{Cipher, Port, is_encrypted};
 use quorate_ops::admin::protocol::response::KeysInUse;
 use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 use quorate_ops::admin::status::{self, Counts};
 use quorate_ops::telemetry::event_sink::EventSink;
-use quorate_stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
-use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
-use quorate_stream::auth::rotation::Obstacle;
+use quorate_sdk::config::Settings;
+use quorate_sdk::environment::error::NodeError;
+use quorate_sdk::security::key_file::{
+    KeyFileError, NotWritable, behind_links, check_writable, first_number, first_probe_number,
+    read_keys, write_keys,
+};
+use quorate_transport::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
+use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_transport::auth::rotation::Obstacle;
 
 /// Shortest time between two events about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

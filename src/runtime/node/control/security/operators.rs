@@ -17,14 +17,14 @@ use quorate_base::frame::members::ListedMember;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
-use quorate_host::config::Settings;
-use quorate_host::security::key_file::{behind_links, write_secret};
 use quorate_ops::admin::operators::{
     self, LIST_BYTES_MAX, Lacking, LoginRules, OperatorList, Roster, Spread,
 };
 use quorate_ops::admin::protocol::codec::to_json;
 use quorate_ops::admin::protocol::{Refusal, Response};
 use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_sdk::config::Settings;
+use quorate_sdk::security::key_file::{behind_links, write_secret};
 
 /// Begins a forwarded command that has the digest of a list.
 pub(crate) const COMPARE_PREFIX: &str = "operators\ncompare\n";

@@ -20,9 +20,9 @@ use quorate_ops::admin::protocol::response::{Exported, RotationProgress};
 use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::key_census::{Census, KeyCensus, NAMED_MAX};
-use quorate_stream::auth::authenticator::KeyRefusal;
-use quorate_stream::auth::keys::{KeyKind, Keyring};
-use quorate_stream::auth::rotation::{self, Nodes, Phase, Progress, outdated};
+use quorate_transport::auth::authenticator::KeyRefusal;
+use quorate_transport::auth::keys::{KeyKind, Keyring};
+use quorate_transport::auth::rotation::{self, Nodes, Phase, Progress, outdated};
 
 /// Begins a forwarded command that is an offer. No operator can send one, because a node forwards only
 /// lines that are admin requests. An offer is secret, so it is neither audited nor quoted.

@@ -11,7 +11,6 @@ use quorate_base::frame::output::IdentityName;
 use quorate_base::link::ControlToCore;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::name_nonce;
-use quorate_host::security::directory::Directory;
 use quorate_machine::session::{NameOwner, NameRow, NameSummary};
 use quorate_ops::admin::protocol::{Answer, Hex, Refusal, Response};
 use quorate_ops::admin::session_names::{
@@ -20,7 +19,8 @@ use quorate_ops::admin::session_names::{
 use quorate_ops::admin::status::{Control, SessionNames};
 use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::names::{NameChannels, NameFilter, NameQuery};
-use quorate_stream::auth::proof::Prover;
+use quorate_sdk::security::directory::Directory;
+use quorate_transport::auth::proof::Prover;
 
 const TICKETS_KEPT: usize = 32;
 

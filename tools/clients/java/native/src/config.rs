@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
-use quorate_host::client::file::ClientConfig;
+use quorate_sdk::client::file::ClientConfig;
 
 use crate::failure::{Failure, Kind};
 use crate::jvm::{Array, Class, Env};

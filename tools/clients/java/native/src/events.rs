@@ -3,8 +3,8 @@
 //! A loss has no kind of its own there, because a new constant would break every `switch` expression
 //! without a default. It stays in the delivery, and becomes part of the next event.
 
-use quorate_host::client::events::{ClientEvent, ClientEvents};
-use quorate_host::client::stop::StopCause;
+use quorate_sdk::client::events::{ClientEvent, ClientEvents};
+use quorate_sdk::client::stop::StopCause;
 
 use crate::delivery::Delivery;
 

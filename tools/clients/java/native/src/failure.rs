@@ -3,9 +3,9 @@
 use std::fmt::Display;
 
 use quorate_client::Obstacle;
-use quorate_host::client::session::ConnectError;
-use quorate_host::client::shared::ClientError;
-use quorate_host::client::stop::StopCause;
+use quorate_sdk::client::session::ConnectError;
+use quorate_sdk::client::shared::ClientError;
+use quorate_sdk::client::stop::StopCause;
 use quorate_subscription::client::SubscribeError;
 
 /// The cases of `Native.raise`.

@@ -7,7 +7,7 @@ use std::ptr::null_mut;
 use std::time::Duration;
 
 use jni_sys::{JNIEnv, JNINativeInterface_, jclass, jobject, jsize, jvalue};
-use quorate_host::client::shared::yield_until;
+use quorate_sdk::client::shared::yield_until;
 
 use crate::failure::{Failure, Kind, Result};
 

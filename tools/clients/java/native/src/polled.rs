@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use quorate_client::Outcome;
 use quorate_client::{ClientState, Refusal, Request};
-use quorate_host::client::file::ClientConfig;
-use quorate_host::client::polled::PolledClient;
-use quorate_host::client::session::ConnectError;
-use quorate_host::client::stop::StopCause;
 use quorate_machine::service::{Rejection, batch_items};
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::polled::PolledClient;
+use quorate_sdk::client::session::ConnectError;
+use quorate_sdk::client::stop::StopCause;
 
 use crate::delivery::{Delivery, NOTHING, Overflow};
 use crate::failure::{Failure, Kind};

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-use quorate_host::client::shared::{Collector, Completion, Operation, yield_until};
+use quorate_sdk::client::shared::{Collector, Completion, Operation, yield_until};
 
 use crate::delivery::{Delivery, Overflow};
 use crate::failure::Result;
@@ -113,7 +113,7 @@ impl Inlet {
     /// is returned instead of queued, so that a send loop learns of it before its next command.
     pub(crate) fn submit(
         self: &Arc<Self>,
-        client: &quorate_host::client::shared::Client,
+        client: &quorate_sdk::client::shared::Client,
         operation: Operation,
         token: u64,
     ) -> Result {

@@ -1,10 +1,10 @@
 //! The methods behind Java's `Schema`.
 
 use quorate_base::text::escape;
-use quorate_host::client::file::ClientConfig;
-use quorate_host::client::shared::Operation;
 use quorate_machine::typed::Schema;
 use quorate_machine::typed::schema::Shape;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::shared::Operation;
 
 use crate::failure::{Failure, Kind, Result};
 use crate::jvm::{Array, Class, Env};
@@ -28,8 +28,8 @@ extern "system" fn Java_io_quorate_Native_schemaFetch(
     config: &ClientConfig,
 ) -> Array {
     env.call(class, || {
-        let client: quorate_host::client::shared::Client =
-            quorate_host::client::shared::Client::unconnected(config.clone())
+        let client: quorate_sdk::client::shared::Client =
+            quorate_sdk::client::shared::Client::unconnected(config.clone())
                 .map_err(|error| Failure::new(Kind::Other, error))?;
         let answer = client.request(Operation::Schema).wait();
         Ok(env.array(answer.map_err(|error| Failure::new(Kind::Unavailable, error))?.bytes))

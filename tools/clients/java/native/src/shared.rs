@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use quorate_base::types::{NodeId, Sequence, Timestamp};
 use quorate_client::ReadConsistency;
-use quorate_host::client::file::ClientConfig;
-use quorate_host::client::shared::{Operation, SharedGateway};
 use quorate_machine::service::batch_items;
 use quorate_machine::typed::Schema;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::shared::{Operation, SharedGateway};
 
 use crate::delivery::Delivery;
 use crate::failure::{Failure, Kind};
@@ -31,7 +31,7 @@ const TAKE_OVER: i32 = 9;
 const END_SESSION: i32 = 10;
 
 struct Shared {
-    client: quorate_host::client::shared::Client,
+    client: quorate_sdk::client::shared::Client,
     inlet: Arc<Inlet>,
 }
 
@@ -69,7 +69,7 @@ extern "system" fn Java_io_quorate_Native_sharedNew(
         config.check()?;
         let client = match gateway {
             Some(gateway) => gateway.unconnected(config.clone()),
-            None => quorate_host::client::shared::Client::unconnected(config.clone())
+            None => quorate_sdk::client::shared::Client::unconnected(config.clone())
                 .map_err(|error| Failure::new(Kind::Other, error))?,
         };
         let inlet = Arc::clone(&results.inlet);

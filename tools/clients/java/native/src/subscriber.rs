@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate_base::frame::output::StreamName;
 use quorate_base::text::escape;
 use quorate_base::types::Generation;
-use quorate_host::client::file::ClientConfig;
-use quorate_host::subscription::subscriber::Subscriber;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::subscription::subscriber::Subscriber;
 use quorate_subscription::history::Start;
 use quorate_subscription::position::StreamPosition;
 

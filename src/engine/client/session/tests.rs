@@ -1,0 +1,33 @@
+//! What a session reports while it looks for a leader.
+
+use core::net::SocketAddr;
+
+use zerocopy::IntoBytes;
+
+use super::{ClientSettings, OLDER_HISTORY_NS, Obstacle, Session};
+use quorate_base::types::{Generation, GroupId, Leadership, Nanos};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, RefuseBody, RefuseReason};
+
+#[test]
+fn waiting_nodes_do_not_hide_that_an_older_history_serves() {
+    let node = SocketAddr::from(([127, 0, 0, 1], 1));
+    let forced = Generation { counter: 2, random: 0 };
+    let older = Generation { counter: 1, random: 0 };
+    let mut session = Session::new(ClientSettings::new(GroupId(1), vec![node], 1));
+    session.seen.record(forced);
+    let no_quorum = Obstacle::NoQuorum { absent: 0 };
+    for (now, generation, reason, obstacle) in [
+        (0, forced, RefuseReason::NoQuorum, no_quorum),
+        (1, older, RefuseReason::UnknownSession, Obstacle::OlderHistory),
+        (2, forced, RefuseReason::NoQuorum, Obstacle::OlderHistory),
+        (3, forced, RefuseReason::SessionsFull, Obstacle::SessionsFull),
+        (1 + OLDER_HISTORY_NS, forced, RefuseReason::NoQuorum, no_quorum),
+    ] {
+        let leadership = Leadership { generation, ..Leadership::default() };
+        let header = DatagramHeader::new(DatagramKind::Refuse, GroupId(1), None, leadership);
+        let nonce = session.protocol.hello_nonce().into();
+        let body = RefuseBody { nonce, reason: (reason as u32).into(), reserved: 0_u32.into() };
+        session.on_datagram(Nanos(now), node, &[header.as_bytes(), body.as_bytes()].concat());
+        assert_eq!(session.protocol.obstacle, Some(obstacle), "at {now} ns");
+    }
+}

@@ -1,0 +1,128 @@
+//! Chooses the state hashes that nodes exchange.
+//!
+//! A hash is computed every `group.state_hash_interval` entries. Sending each one would wake the
+//! control threads thousands of times a second at full rate. So a node reports the first hash in
+//! each period of cluster time, and the last hash before a pause. Every node chooses the same ones.
+//!
+//! For a quiet cluster, the first entry of each second is hashed too, and an idle node repeats its
+//! hash every second.
+
+use core::mem;
+use core::sync::atomic::Ordering::Relaxed;
+
+use crate::core::{Core, Now, Work};
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Nanos, Sequence, Timestamp};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_transport::stream::network::Network;
+
+/// A period lasts 2^23 ns, about 8 ms.
+const PERIOD_SHIFT: u32 = 23;
+/// It also ends after 2^16 entries, because cluster time stands still after a clock step.
+const ENTRIES_SHIFT: u32 = 16;
+
+/// The last moment of the 2^30 ns, about a second, that include `time`.
+#[inline(always)]
+pub(super) fn end_of_second(time: Timestamp) -> Timestamp {
+    Timestamp(time.0 | ((1 << 30) - 1))
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct HashReports {
+    /// The period of the last hash.
+    period: Option<u64>,
+    /// The last hash is the first of its period, and has not been shared yet.
+    first: bool,
+    /// The newest hash, if it has not been reported.
+    held: Option<(Sequence, u64)>,
+    /// No hash was computed since the last [`Core::report_held_hash`].
+    paused: bool,
+    /// The last applied entry, and when to report its hash if no other entry follows.
+    idle: (Sequence, Nanos),
+}
+
+impl HashReports {
+    /// Whether the hash of this entry is the first of its period.
+    pub(super) fn starts_period(&mut self, entry: Sequence, time: Timestamp) -> bool {
+        let period = Some((time.0 >> PERIOD_SHIFT) + (entry.0 >> ENTRIES_SHIFT));
+        self.first = mem::replace(&mut self.period, period) != period;
+        self.first
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    #[inline(always)]
+    pub(super) fn publish_hashes(
+        &mut self,
+        shown: Option<(Sequence, u64)>,
+        newest: Option<(Sequence, u64)>,
+    ) {
+        if let Some((sequence, hash)) = shown {
+            self.show_hash(sequence, hash);
+        }
+        if let Some((sequence, hash)) = newest {
+            self.share_hash(sequence, hash);
+        }
+    }
+
+    /// Shows a hash in the status. Only those at the interval are shown, so that nodes that have
+    /// applied the same entries show the same one.
+    fn show_hash(&self, sequence: Sequence, hash: u64) {
+        let words = self.shared.words();
+        words.state_hash.store(hash, Relaxed);
+        words.hash_sequence.store(sequence.0, Relaxed);
+    }
+
+    /// Reports the newest hash, or holds it.
+    fn share_hash(&mut self, sequence: Sequence, hash: u64) {
+        let reports = &mut self.applier.hash_reports;
+        let first = mem::take(&mut reports.first);
+        (reports.held, reports.paused) = ((!first).then_some((sequence, hash)), false);
+        if first {
+            self.notify_control(CoreToControl::StateHash { sequence, hash });
+        }
+    }
+
+    /// Reports the hash of a state to which nothing was applied for a second.
+    pub(crate) fn report_idle_hash(&mut self, now: Now) {
+        let (sequence, (seen, due)) = (self.state.sequence(), self.applier.hash_reports.idle);
+        if sequence == seen && now.at < due {
+            return;
+        }
+        self.applier.hash_reports.idle = (sequence, now.at.plus(Nanos::SECOND));
+        // After a forced recovery, any other node may hold another history with the same numbers.
+        let is_current = matches!(self.work, Work::Leader(_) | Work::Follower(_))
+            && self.log.last_leadership() == self.fence
+            && self.serving.locals.applied_term == self.fence.term
+            && !self.notifier.diverged;
+        if sequence == seen && is_current {
+            self.notify_control(CoreToControl::StateHash {
+                sequence,
+                hash: self.state.state_hash(),
+            });
+        }
+    }
+
+    /// Called every few milliseconds. Reports the held hash if it was already held at the last call.
+    pub(crate) fn report_held_hash(&mut self) {
+        if mem::replace(&mut self.applier.hash_reports.paused, true)
+            && let Some((sequence, hash)) = self.applier.hash_reports.held.take()
+        {
+            self.notify_control(CoreToControl::StateHash { sequence, hash });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_end_even_while_cluster_time_stands_still() {
+        let mut reports = HashReports::default();
+        let entries = (256..200_000).step_by(256);
+        let firsts = entries.filter(|entry| reports.starts_period(Sequence(*entry), Timestamp(5)));
+        assert_eq!(firsts.collect::<Vec<_>>(), [256, 65_536, 131_072, 196_608]);
+    }
+}

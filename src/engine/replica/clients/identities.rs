@@ -1,0 +1,230 @@
+//! The core's part in client identities: verifying hellos, appending changes, ending the sessions of
+//! revoked credentials, and copying the registry for the control thread.
+
+use core::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+
+use crossbeam_channel::{Receiver, Sender};
+use zerocopy::IntoBytes;
+
+use super::gateway::Origin;
+use super::key_census::KeyCensus;
+use super::names::NameLink;
+use crate::core::{Core, HelloBytes, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::identities::{ChangeRecord, SessionCredential};
+use quorate_base::frame::levels::{Capability, IDENTITIES_LEVEL};
+use quorate_base::frame::output::IdentityName;
+use quorate_base::link::mail;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Leadership, Sequence, SessionId};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::identities::Registry;
+use quorate_machine::service::{CloseReason, Service};
+use quorate_transport::auth::channel_mac::ChannelMac;
+use quorate_transport::auth::proof::{HelloProof, Issuers};
+use quorate_transport::channel::claimant::SESSION_FENCED_ONLY;
+use quorate_transport::stream::datagram::{
+    DatagramKind, HelloBody, REFUSE_BAD_CREDENTIAL, REFUSE_NO_IDENTITY_KEY, RefuseBody,
+    RefuseReason,
+};
+use quorate_transport::stream::network::Network;
+
+/// The core's channels to the control thread's identity handler. After it has sent something, the
+/// handler sends [`ControlToCore::Identities`](quorate_base::link::ControlToCore::Identities).
+#[derive(Debug)]
+pub struct IdentityLink {
+    pub changes: Receiver<(ChangeRecord, Who)>,
+    pub keys: Receiver<Issuers>,
+    /// One registry travels back and forth, so that the core neither allocates nor locks.
+    pub spare: Receiver<Registry>,
+    pub copies: Sender<Registry>,
+    /// The entry of the last applied change.
+    pub applied: Arc<AtomicU64>,
+    /// `None` if the node cannot rotate its keys.
+    pub census: Option<Box<KeyCensus>>,
+    /// `None` if the node has no operator for session names.
+    pub names: Option<Box<NameLink>>,
+}
+
+/// What the core keeps besides the replicated table.
+#[derive(Debug, Default)]
+pub(crate) struct IdentityState {
+    pub(super) link: Option<IdentityLink>,
+    keys: Issuers,
+    /// The last change that the control thread has received.
+    copied: Sequence,
+    /// In this term, the log closes all sessions that were revoked up to this change.
+    closed: (Leadership, Sequence),
+}
+
+impl IdentityState {
+    fn names(&mut self) -> Option<&mut NameLink> {
+        self.link.as_mut()?.names.as_deref_mut()
+    }
+}
+
+/// Who sent a hello.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Caller {
+    Anonymous,
+    Authenticated { name: IdentityName, id: u64, mac: ChannelMac },
+}
+
+impl Caller {
+    /// The name and the id of the credential.
+    pub(super) fn credential(&self) -> Option<(IdentityName, u64)> {
+        match *self {
+            Self::Anonymous => None,
+            Self::Authenticated { name, id, .. } => Some((name, id)),
+        }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    pub fn link_identities(&mut self, link: IdentityLink) {
+        self.serving.identities.link = Some(link);
+        self.take_identity_keys();
+    }
+
+    /// Verifies the proof in a hello, whose bytes after `body` are `rest`. Returns `None` if the hello
+    /// was refused or postponed.
+    pub(super) fn authenticate(
+        &mut self,
+        now: Now,
+        from: Origin,
+        hello: &HelloBytes,
+        body: &HelloBody,
+        rest: &[u8],
+    ) -> Option<Caller> {
+        let Some((proof, name, id)) = HelloProof::read(rest) else {
+            return Some(Caller::Anonymous);
+        };
+        if !matches!(&self.work, Work::Leader(leading) if leading.opened) {
+            // A committed revocation may not be applied yet.
+            self.clients.early.keep(from, hello);
+            return None;
+        }
+        let issued = self.state.identities().registry().current(name, id).copied();
+        let session = SessionId(body.session.get());
+        let reason = match issued.map(|issued| self.serving.identities.keys.find(issued.key)) {
+            // A takeover gets the exact reason, because the session may still be open.
+            None if session.0 != 0 && session.0 & SESSION_FENCED_ONLY == 0 => {
+                self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
+                return None;
+            }
+            None => REFUSE_BAD_CREDENTIAL,
+            Some(None) => REFUSE_NO_IDENTITY_KEY,
+            Some(Some((_, key))) => {
+                match proof.verify(body, &key.session_secret(self.settings.group, name, id)) {
+                    Some(mac) => return Some(Caller::Authenticated { name, id, mac }),
+                    None => REFUSE_BAD_CREDENTIAL,
+                }
+            }
+        };
+        let refusal = RefuseBody { nonce: body.nonce, reason: reason.into(), reserved: 0.into() };
+        let header = self.header(DatagramKind::Refuse, now);
+        self.answer_hello(from, &header, refusal.as_bytes(), &[]);
+        None
+    }
+
+    /// The part of `rest`, the bytes after a hello's body, that goes into the session-open entry. An
+    /// anonymous client that calls itself by an issued name is logged without a name.
+    pub(super) fn logged_name<'a>(&self, caller: &Caller, rest: &'a [u8], max: usize) -> &'a [u8] {
+        if caller.credential().is_some() {
+            return &rest[..size_of::<SessionCredential>()];
+        }
+        let name = &rest[..rest.len().min(max)];
+        let identities = self.state.identities();
+        let issued =
+            IdentityName::parse(name).ok().and_then(|name| identities.registry().find(name));
+        if issued.is_some() { &[] } else { name }
+    }
+
+    /// Takes what the identity handler has sent. A change that cannot be appended is dropped, and the
+    /// operator's command sends it again.
+    pub(crate) fn on_identity_message(&mut self, now: Now) {
+        self.take_identity_keys();
+        let has_owned_names = Capability::OwnedNames.is_enabled_at(self.state.feature_level());
+        while let Some((record, by)) =
+            self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))
+        {
+            if self.may_append(now) && self.state.feature_level() >= IDENTITIES_LEVEL {
+                // An older member would ignore a record that holds names, and a revocation must not wait.
+                let record = if has_owned_names { record } else { record.with_held_names(false) };
+                self.append_entry(now, Kind::GroupSetting, &[record.as_bytes(), by.bytes()]);
+            }
+        }
+        while let Some((change, by)) =
+            self.serving.identities.names().and_then(|it| it.next_change())
+        {
+            if self.may_append(now) && has_owned_names {
+                self.append_entry(
+                    now,
+                    Kind::GroupSetting,
+                    &[change.record().as_bytes(), by.bytes()],
+                );
+            }
+        }
+        self.follow_identities(now);
+    }
+
+    fn take_identity_keys(&mut self) {
+        if let Some(keys) = self.serving.identities.link.as_ref().and_then(|link| mail(&link.keys))
+        {
+            self.serving.identities.keys = keys;
+        }
+    }
+
+    pub(super) fn may_append(&self, now: Now) -> bool {
+        matches!(&self.work, Work::Leader(leading)
+            if leading.opened && !leading.pauses() && leading.accepts(now.at))
+    }
+
+    /// Tells the output server of applied changes. It must precede the output of later entries.
+    pub(crate) fn announce_identities(&self) {
+        if let Some(link) = &self.serving.identities.link {
+            link.applied.store(self.state.identities().registry().changed().0, Ordering::Release);
+        }
+    }
+
+    /// Acts on applied changes. A leader must call it before it takes another command.
+    pub(crate) fn follow_identities(&mut self, now: Now) {
+        if let Some(names) = self.serving.identities.names() {
+            self.notifier.wake_control |= names.serve(&self.state);
+        }
+        let changed = self.state.identities().registry().changed();
+        if changed != self.serving.identities.copied
+            && let Some(link) = &self.serving.identities.link
+            && let Some(mut copy) = mail(&link.spare)
+        {
+            copy.copy_from(self.state.identities().registry());
+            // The channel has room for the only registry. It fails only after control has ended.
+            let _ = link.copies.try_send(copy);
+            (self.serving.identities.copied, self.notifier.wake_control) = (changed, true);
+        }
+        if matches!(self.work, Work::Leader(_))
+            && self.serving.identities.closed != (self.fence, changed)
+            && self.close_revoked(now)
+        {
+            self.serving.identities.closed = (self.fence, changed);
+        }
+    }
+
+    /// Returns whether there was room to close all revoked sessions. The others lose their channel.
+    fn close_revoked(&mut self, now: Now) -> bool {
+        let (mut session, mut all) = (SessionId(0), self.may_append(now));
+        loop {
+            let next = self.state.identities().next_revoked(session);
+            let Some(next) = next.filter(|_| !self.planted(Mutant::KeepRevokedSessions)) else {
+                return all;
+            };
+            session = next;
+            all = all && self.append_close(now, session, CloseReason::Operator);
+            if !all && let Some(channel) = self.clients.channels.find(session) {
+                self.clients.channels.close(channel);
+            }
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The core's part in raising a limit: it appends the entry, follows the limits that it enforces
+//! itself, and publishes how much of each is in use.
+
+use std::sync::Arc;
+
+use zerocopy::IntoBytes;
+
+use crate::core::{Core, Now, Work};
+use crate::settings::CoreSettings;
+use quorate_base::frame::Kind;
+use quorate_base::frame::capacity::{LimitId, PerLimit};
+use quorate_base::frame::controls::Who;
+use quorate_base::link::{CoreToControl, Usage};
+use quorate_base::types::Nanos;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_transport::stream::network::Network;
+
+/// The time between two measurements of the limits' use, ns.
+const USAGE_INTERVAL_NS: u64 = 100 * Nanos::MILLISECOND;
+
+#[derive(Debug, Default)]
+pub(super) struct RaisedLimits {
+    /// The raised limits that control knows of.
+    reported: PerLimit,
+    usage: Arc<Usage>,
+    usage_due: Nanos,
+}
+
+impl RaisedLimits {
+    pub(super) fn new<S: Service>(settings: &mut CoreSettings, state: &State<S>) -> Self {
+        follow(settings, state.raised_limits());
+        Self { reported: *state.raised_limits(), ..Self::default() }
+    }
+}
+
+/// Raises the limits that the leader checks before it appends a command, and sends to clients.
+fn follow(settings: &mut CoreSettings, raised: &PerLimit) {
+    let command_bytes_max = raised[LimitId::COMMAND_BYTES.index()] as usize;
+    settings.command_bytes_max = settings.command_bytes_max.max(command_bytes_max);
+    settings.in_flight_max = settings.in_flight_max.max(raised[LimitId::IN_FLIGHT.index()]);
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    pub fn share_usage(&mut self, usage: Arc<Usage>) {
+        self.cluster.limits.usage = usage;
+    }
+
+    /// Reserves the event queue's memory. Call it before the first duty cycle, once memory is locked.
+    #[doc(hidden)]
+    pub fn reserve_events(&mut self) {
+        self.state.reserve_events();
+    }
+
+    /// Appends the entry that raises a limit. Without log space or a quorum nothing happens, and the
+    /// operator's program asks again.
+    pub(crate) fn raise_limit(&mut self, id: LimitId, value: u64, by: Who, now: Now) {
+        let ready = match &self.work {
+            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
+            _ => false,
+        };
+        let is_higher = self.state.capacity(id).is_some_and(|capacity| value > capacity.limit);
+        if ready && is_higher && self.state.feature_level() >= id.level() {
+            self.append_entry(now, Kind::GroupSetting, &[id.entry(value).as_bytes(), by.bytes()]);
+        }
+    }
+
+    /// Whether an applied entry has raised a limit since the last report to control.
+    pub(crate) fn limits_changed(&self) -> bool {
+        *self.state.raised_limits() != self.cluster.limits.reported
+    }
+
+    /// Follows and reports a limit that the last applied entry has raised.
+    #[cold]
+    pub(crate) fn limits_applied(&mut self) {
+        let (raised, entry) = (*self.state.raised_limits(), self.state.sequence());
+        let before = core::mem::replace(&mut self.cluster.limits.reported, raised);
+        follow(&mut self.settings, &raised);
+        for id in LimitId::all().filter(|id| raised[id.index()] != before[id.index()]) {
+            self.notify_control(CoreToControl::LimitRaised { id, to: raised[id.index()], entry });
+        }
+    }
+
+    pub(crate) fn publish_usage(&mut self, now: Now) {
+        if now.at < self.cluster.limits.usage_due {
+            return;
+        }
+        self.cluster.limits.usage_due = now.at.plus(USAGE_INTERVAL_NS);
+        self.state.sessions_mut().measure();
+        for id in LimitId::all() {
+            if let Some(used) = self.state.capacity(id).and_then(|capacity| capacity.used) {
+                self.cluster.limits.usage.set(id, used);
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Replicated cluster settings (*controls*). A log entry changes a setting, and the change takes effect
+//! on each node when that node applies the entry.
+//!
+//! The durability policy is part of the commit rule, so its changes need more care.
+//!
+//! # Invariants
+//!
+//! * While a change is pending, the leader uses the stricter of the old and the new level for each
+//!   role. A stricter level thus holds once it is appended, and a weaker one only once it is applied.
+//! * A follower that has not applied the change cannot weaken it. At the `disk` level the leader counts
+//!   only the follower's synced position, whatever the follower acknowledges (`leader/quorum.rs`).
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use zerocopy::IntoBytes;
+
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::{GroupControl, Who};
+use quorate_base::frame::payload::GroupSetting;
+use quorate_base::link::{CoreToControl, Durability};
+use quorate_base::types::Position;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_transport::stream::network::Network;
+
+/// The value of each setting, indexed by `GroupControl::index`.
+pub(crate) type Values = [u64; GroupControl::COUNT];
+
+/// The settings in `state`, with defaults for those that no entry has set.
+#[must_use]
+pub fn in_force<S: Service>(state: &State<S>, founded_with: Durability) -> Values {
+    GroupControl::ALL.map(|control| match (state.control(control), control) {
+        (Some(set), _) => set.value,
+        (None, GroupControl::Durability) => founded_with.value(),
+        (None, _) => control.unset(),
+    })
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Appends a change of a setting. If that is not possible now, nothing changes, and the requester
+    /// tries again.
+    pub(crate) fn set_control(&mut self, control: GroupControl, value: u64, by: Who, now: Now) {
+        let ready = match &self.work {
+            // Append nothing during a leadership transfer: the target must have the whole log.
+            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
+            _ => false,
+        };
+        if !ready || self.pending_value(control) == value {
+            return;
+        }
+        let before = self.counted_durability();
+        let entry = control.entry(value);
+        if self.append_entry(now, Kind::GroupSetting, &[entry.as_bytes(), by.bytes()]) {
+            let end = self.log.tail().position;
+            if let Work::Leader(leading) = &mut self.work {
+                leading.pending_settings[control.index()] = Some((end, value));
+                if let (GroupControl::Durability, Some(wanted)) =
+                    (control, Durability::of_value(value))
+                {
+                    // With several changes pending, the strictest of all holds until the last is applied.
+                    leading.strictest = before.stricter(wanted);
+                }
+            }
+        }
+    }
+
+    /// Control checks the operator's role against the applied policy. Only the core knows of a
+    /// stricter one that is still pending.
+    pub(crate) fn raise_durability(&mut self, to: Durability, by: Who, now: Now) {
+        if to.stricter(self.counted_durability()) == to {
+            self.set_control(GroupControl::Durability, to.value(), by, now);
+        }
+    }
+
+    /// The value that `control` will have once this leader's pending changes are applied.
+    fn pending_value(&self, control: GroupControl) -> u64 {
+        let in_force = self.cluster.controls[control.index()];
+        match &self.work {
+            Work::Leader(leading) => leading.pending_settings[control.index()]
+                .map_or(in_force, |(_, pending_settings)| pending_settings),
+            _ => in_force,
+        }
+    }
+
+    /// An entry without effect: it repeats the newest durability setting.
+    pub(crate) fn pending_durability(&self) -> GroupSetting {
+        GroupControl::Durability.entry(self.pending_value(GroupControl::Durability))
+    }
+
+    /// The durability policy that the leader's commit rule uses now.
+    pub(crate) fn counted_durability(&self) -> Durability {
+        match &self.work {
+            Work::Leader(leading)
+                if leading.pending_settings[GroupControl::Durability.index()].is_some() =>
+            {
+                leading.strictest
+            }
+            _ => self.cluster.durability,
+        }
+    }
+
+    /// Whether the applied entries have changed a setting since the last report to control.
+    pub(crate) fn controls_changed(&self) -> bool {
+        in_force(&self.state, self.settings.durability) != self.cluster.controls
+    }
+
+    /// Puts the settings that were applied up to `applied` in force, and reports each change.
+    pub(crate) fn controls_applied(&mut self, applied: Position) {
+        if let Work::Leader(leading) = &mut self.work {
+            for pending_settings in &mut leading.pending_settings {
+                pending_settings.take_if(|(end, _)| *end <= applied);
+            }
+        }
+        let values = in_force(&self.state, self.settings.durability);
+        let before = core::mem::replace(&mut self.cluster.controls, values);
+        for control in GroupControl::ALL {
+            let before = before[control.index()];
+            if let Some(now) = self.state.control(control)
+                && now.value != before
+            {
+                if let (GroupControl::Durability, Some(durability)) =
+                    (control, Durability::of_value(now.value))
+                {
+                    self.cluster.durability = durability;
+                    self.share_durability();
+                }
+                self.notify_control(CoreToControl::Control { control, before, now });
+            }
+        }
+    }
+
+    pub(crate) fn share_durability(&self) {
+        self.shared.words().durability.store(self.cluster.durability.value(), Relaxed);
+    }
+}

@@ -1,0 +1,113 @@
+//! Limits the growth of the leader's log to the shared `intake_limit`, so that snapshots can keep up.
+//!
+//! Commands over the limit wait in their client channels. None is refused.
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use crate::core::{Core, Now, Work};
+use quorate_base::types::{Nanos, Position};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_transport::stream::network::Network;
+
+/// Unused time that may be spent later, ns. It makes up for a sleep that ends late.
+const CREDIT_NS: u64 = 5 * Nanos::MILLISECOND;
+/// Longest pause, ns, however large the last commands were.
+const PAUSE_NS_MAX: u64 = 100 * Nanos::MILLISECOND;
+
+/// A token bucket over the growth of the log.
+#[derive(Debug)]
+pub(crate) struct Intake {
+    /// The log up to here has been charged.
+    charged: Position,
+    /// When that log is paid for at the limit.
+    paid_at: Nanos,
+    paused: bool,
+}
+
+impl Intake {
+    pub(crate) const fn new(tail: Position) -> Self {
+        Self { charged: tail, paid_at: Nanos(0), paused: false }
+    }
+
+    /// When the current pause ends.
+    pub(crate) fn deadline(&self) -> Option<Nanos> {
+        self.paused.then_some(self.paid_at)
+    }
+
+    /// Charges the log up to `tail`. Returns whether a new pause begins. A limit of 0 is no limit.
+    #[inline]
+    fn charge(&mut self, now: Nanos, tail: Position, bytes_per_second: u64) -> bool {
+        let charged = core::mem::replace(&mut self.charged, tail);
+        if bytes_per_second == 0 {
+            self.paused = false;
+            return false;
+        }
+        self.pay(now, tail.since(charged), bytes_per_second)
+    }
+
+    #[cold]
+    fn pay(&mut self, now: Nanos, bytes: u64, bytes_per_second: u64) -> bool {
+        let cost_ns = bytes.saturating_mul(Nanos::SECOND) / bytes_per_second;
+        let from = self.paid_at.0.max(now.0.saturating_sub(CREDIT_NS));
+        self.paid_at = Nanos(from.saturating_add(cost_ns)).min(now.plus(PAUSE_NS_MAX));
+        let was_paused = core::mem::replace(&mut self.paused, now < self.paid_at);
+        self.paused && !was_paused
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Whether the leader takes no client messages in this duty cycle.
+    #[inline]
+    pub(crate) fn holds_intake(&mut self, now: Now) -> bool {
+        let Work::Leader(leading) = &mut self.work else { return false };
+        let words = self.shared.words();
+        let limit = words.intake_limit.load(Relaxed);
+        if leading.intake.charge(now.at, self.log.tail().position, limit) {
+            words.intake_pauses.fetch_add(1, Relaxed);
+        }
+        leading.intake.paused
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Nanos = Nanos(Nanos::SECOND);
+
+    /// Offers `bytes` every 100 µs for a second. Returns the bytes taken and the number of pauses.
+    fn offer(bytes: u64, limit: u64) -> (u64, u64) {
+        let (mut intake, mut tail, mut pauses) = (Intake::new(Position(0)), Position(0), 0);
+        for cycle in 0..10_000 {
+            let now = START.plus(cycle * 100 * Nanos::MICROSECOND);
+            pauses += u64::from(intake.charge(now, tail, limit));
+            if intake.deadline().is_none() {
+                tail = tail.plus(bytes);
+            }
+        }
+        (tail.0, pauses)
+    }
+
+    #[test]
+    fn the_log_grows_at_the_limit_in_many_short_pauses() {
+        let (taken, pauses) = offer(10_000, 10_000_000);
+        assert!((10_000_000..10_100_000).contains(&taken), "{taken}");
+        assert!(pauses > 900, "{pauses}");
+    }
+
+    #[test]
+    fn traffic_below_the_limit_or_without_one_never_waits() {
+        assert_eq!(offer(900, 10_000_000), (9_000_000, 0));
+        assert_eq!(offer(1 << 20, 0), (10_000 << 20, 0));
+    }
+
+    #[test]
+    fn a_pause_is_bounded_and_ends_with_the_limit() {
+        let (mut intake, tail) = (Intake::new(Position(0)), Position(1 << 40));
+        assert!(intake.charge(START, tail, 1));
+        assert_eq!(intake.deadline(), Some(START.plus(PAUSE_NS_MAX)));
+        intake.charge(START, tail, 0);
+        assert_eq!(intake.deadline(), None);
+    }
+}

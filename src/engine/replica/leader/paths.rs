@@ -1,0 +1,296 @@
+//! How the leader reaches each member: by multicast or unicast, and in datagrams of which size.
+//!
+//! The decisions are made by [`MulticastTrust`] and [`PathMtu`]. This module feeds them, sends
+//! their probes, and turns their results into a plan for sending one batch to all members.
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use crate::core::{Core, Now, Work};
+use crate::settings::CoreSettings;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_transport::stream::datagram::{
+    DatagramHeader, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange, STATUS_ENTERING,
+    STATUS_MTU_PROBED, StatusBody,
+};
+use quorate_transport::stream::multicast_trust::MulticastTrust;
+use quorate_transport::stream::network::{Destination, Network, PathOptions, Recipients};
+use quorate_transport::stream::path_mtu::{PADDING, PROBE_INTERVAL_NS, PathMtu};
+
+#[derive(Clone, Copy, Debug)]
+struct Path {
+    multicast: MulticastTrust,
+    mtu: PathMtu,
+    /// The newest send time that the member has echoed.
+    echo: Nanos,
+    /// The position in its last status. It goes back when the member has lost its log.
+    received: Position,
+    /// The member has been silent for a leader timeout. It gets only heartbeats by unicast, so
+    /// that a dead member does not double the work of a leader that multicasts.
+    silent: bool,
+    /// Since when the member has been outside the stream.
+    entering_since: Option<Nanos>,
+    /// That has lasted for a leader timeout, as a catch-up does. The member gets only heartbeats by
+    /// unicast, because it would drop the data, and its catch-up needs the link.
+    is_outside: bool,
+}
+
+/// Who gets a batch, and how.
+#[derive(Clone, Copy, Debug)]
+struct Plan {
+    /// Datagram size for the multicast copy, if there is one.
+    group: Option<usize>,
+    /// Members that get unicast copies: first `full` at `full_bytes`, then up to `count` at their
+    /// own size.
+    unicast: [NodeId; NODES_MAX],
+    full: usize,
+    full_bytes: usize,
+    count: usize,
+}
+
+/// The paths from this node to the members, by node id.
+#[derive(Debug)]
+pub(crate) struct Paths {
+    options: Option<PathOptions>,
+    interval_ns: u64,
+    members: [Path; NODES_MAX],
+    /// `None`: [`Destination::Members`] at the configured size will do.
+    plan: Option<Plan>,
+    probe_at: Nanos,
+    mtu_probe_at: Nanos,
+}
+
+impl Paths {
+    pub(crate) fn new(settings: &CoreSettings, options: Option<PathOptions>) -> Self {
+        let mtu = PathMtu::new(options.map_or(usize::MAX, |options| options.datagram_bytes));
+        let path = Path {
+            multicast: MulticastTrust::default(),
+            mtu,
+            echo: Nanos(0),
+            received: Position(0),
+            silent: false,
+            entering_since: None,
+            is_outside: false,
+        };
+        let (interval_ns, never) = (settings.resting_heartbeat_ns(), Nanos(u64::MAX));
+        let members = [path; NODES_MAX];
+        Self { options, interval_ns, members, plan: None, probe_at: never, mtu_probe_at: Nanos(0) }
+    }
+
+    /// When [`Core::probe_paths`] has work.
+    pub(crate) const fn deadline(&self) -> Nanos {
+        self.probe_at
+    }
+
+    fn path(&mut self, node: NodeId) -> &mut Path {
+        &mut self.members[usize::from(node.0) % NODES_MAX]
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Starts a term with unicast to every member. Datagram sizes are kept.
+    pub(super) fn restart_paths(&mut self, now: Now) {
+        for path in &mut self.as_leader.paths.members {
+            (path.multicast, path.echo, path.silent) = (MulticastTrust::default(), now.at, false);
+            path.entering_since = None;
+            path.is_outside = false;
+            path.mtu.restart();
+        }
+        self.as_leader.paths.probe_at =
+            self.as_leader.paths.options.map_or(Nanos(u64::MAX), |_| now.at);
+        self.plan_paths();
+    }
+
+    /// Follows a change of the member list.
+    pub(crate) fn relist_paths(&mut self) {
+        if matches!(self.work, Work::Leader(_)) {
+            self.publish_role();
+            self.plan_paths();
+        }
+    }
+
+    /// Recomputes the plan, and publishes each member's transport.
+    fn plan_paths(&mut self) {
+        let Some(options) = self.as_leader.paths.options else { return };
+        let (words, own) = (self.shared.words(), self.settings.identity.node);
+        let mut plan =
+            Plan { group: None, unicast: [own; NODES_MAX], full: 0, full_bytes: 0, count: 0 };
+        let mut is_adapted = false;
+        let rows = words.followers.iter().zip(&self.settings.peers);
+        for (row, peer) in rows.filter(|(_, peer)| peer.node != own) {
+            let path = self.as_leader.paths.path(peer.node);
+            let multicast = self.settings.multicast || path.multicast.is_trusted();
+            // A probe says nothing about the group's path, and unicast repairs would hide the losses.
+            let most = if multicast { options.datagram_bytes } else { usize::MAX };
+            let bytes = path.mtu.datagram_bytes().min(most);
+            row.multicast.store(u64::from(multicast), Relaxed);
+            row.datagram_bytes.store(bytes as u64, Relaxed);
+            is_adapted |= bytes != options.datagram_bytes || (path.is_outside && !multicast);
+            if multicast {
+                plan.group = Some(plan.group.map_or(bytes, |least| least.min(bytes)));
+            } else if !path.silent && !path.is_outside {
+                plan.unicast[plan.count] = peer.node;
+                if bytes > plan.full_bytes {
+                    (plan.full, plan.full_bytes) = (0, bytes);
+                }
+                if bytes == plan.full_bytes {
+                    plan.unicast.swap(plan.full, plan.count);
+                    plan.full += 1;
+                }
+                plan.count += 1;
+            }
+        }
+        self.as_leader.paths.plan = (is_adapted || options.optional_multicast).then_some(plan);
+    }
+
+    /// A data or heartbeat header's flags that depend on the transport.
+    pub(super) const fn transport_flags(&self) -> u8 {
+        if self.settings.multicast { 0 } else { FLAG_NAK_UNICAST }
+    }
+
+    /// Sends the probes that are due, and notices silent members.
+    #[cold]
+    pub(super) fn probe_paths(&mut self, now: Now) {
+        let Some(options) = self.as_leader.paths.options else { return };
+        let (own, interval_ns) = (self.settings.identity.node, self.as_leader.paths.interval_ns);
+        let probes_mtu = now.at >= self.as_leader.paths.mtu_probe_at;
+        if probes_mtu {
+            self.as_leader.paths.mtu_probe_at = now.at.plus(PROBE_INTERVAL_NS);
+        }
+        let header = self.heartbeat(now, self.as_leader.sender.next());
+        let (mut probed, mut count, mut wait_ns) = ([own; NODES_MAX], 0, interval_ns);
+        let others = self.settings.peers.iter().map(|peer| peer.node).filter(|node| *node != own);
+        for node in others.take(NODES_MAX) {
+            let path = self.as_leader.paths.path(node);
+            let quiet_ns = now.at.since(path.echo);
+            path.silent = options.optional_multicast && quiet_ns > self.settings.leader_timeout_ns;
+            // Under load there are no other heartbeats, and all of the data may be too large.
+            let starved = quiet_ns > 2 * interval_ns || path.is_outside;
+            if (options.optional_multicast && path.multicast.needs_probe(now.at, interval_ns))
+                || starved
+            {
+                probed[count] = node;
+                count += 1;
+                if path.multicast.is_trusted() && !path.silent {
+                    wait_ns = self.settings.heartbeat_ns;
+                }
+            }
+            let is_unicast = !self.settings.multicast && !path.multicast.is_trusted();
+            let of_path = options.with_jumbo(options.has_jumbo && is_unicast);
+            if probes_mtu && let Some(size) = path.mtu.probe(of_path) {
+                let probe = DatagramHeader { flags: header.flags | FLAG_MTU_PROBE, ..header };
+                let body = self.network.body_bytes(0) + (size - options.datagram_bytes);
+                let to = Recipients::Destination(Destination::Node(node));
+                self.network.send_on_path(
+                    (to, size),
+                    &probe,
+                    &[],
+                    &PADDING[..body.min(PADDING.len())],
+                );
+            }
+        }
+        self.as_leader.paths.probe_at = now.at.plus(wait_ns);
+        let full = options.datagram_bytes;
+        if count > 0 && options.optional_multicast {
+            let probe = DatagramHeader { flags: header.flags | FLAG_MULTICAST, ..header };
+            self.network.send_on_path((Recipients::Group, full), &probe, &[], &[]);
+        }
+        if count > 0 {
+            // With forced multicast, a unicast heartbeat would hide that the log does not arrive.
+            let to = if self.settings.multicast {
+                Recipients::Group
+            } else {
+                Recipients::Nodes(&probed[..count])
+            };
+            self.network.send_on_path((to, full), &header, &[], &[]);
+        }
+        self.plan_paths();
+    }
+
+    /// Takes what a member's status says about the path to it.
+    pub(super) fn on_path_status(&mut self, now: Now, peer: usize, status: &StatusBody) {
+        let Some(options) = self.as_leader.paths.options else { return };
+        let (echo, interval_ns) = (Nanos(status.echo.get()), self.as_leader.paths.interval_ns);
+        let path = self.as_leader.paths.path(self.settings.peers[peer].node);
+        let returns = path.silent && echo > path.echo;
+        path.echo = path.echo.max(echo);
+        path.silent &= !returns;
+        path.received = Position(status.received.get());
+        let mut changed = returns | path.mtu.on_status(path.received, echo);
+        let is_entering = status.flags.get() & STATUS_ENTERING != 0;
+        path.entering_since = path.entering_since.or(Some(now.at)).filter(|_| is_entering);
+        let has_lasted = |since| now.at.since(since) > self.settings.leader_timeout_ns;
+        let is_outside = path.entering_since.is_some_and(has_lasted);
+        changed |= core::mem::replace(&mut path.is_outside, is_outside) != is_outside;
+        if options.optional_multicast {
+            changed |= path.multicast.on_status(now.at, status.reserved.get(), echo, interval_ns);
+        }
+        if status.flags.get() & STATUS_MTU_PROBED != 0 {
+            path.mtu.on_probed();
+            // The next size need not wait.
+            self.as_leader.paths.mtu_probe_at = now.at;
+            changed = true;
+        }
+        if changed {
+            self.plan_paths();
+        }
+    }
+
+    /// Takes what a member's NAK says about the path to it.
+    pub(super) fn on_path_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
+        let path = self.as_leader.paths.path(self.settings.peers[peer].node);
+        if path.received < self.log.hot_base() {
+            // No repair is sent for these bytes, so none is lost.
+            return path.mtu.restart();
+        }
+        path.mtu.on_nak(now.at, path.received, ranges);
+    }
+}
+
+impl Paths {
+    /// Sends bytes of the log, or a heartbeat, on the paths that reach `to`.
+    #[inline]
+    pub(crate) fn send(
+        &mut self,
+        network: &mut impl Network,
+        to: Destination,
+        header: &DatagramHeader,
+        bytes: &[u8],
+    ) {
+        if self.plan.is_none() {
+            return network.send(to, header, &[], bytes);
+        }
+        self.send_by_plan(network, to, header, bytes);
+    }
+
+    fn send_by_plan(
+        &mut self,
+        network: &mut impl Network,
+        to: Destination,
+        header: &DatagramHeader,
+        bytes: &[u8],
+    ) {
+        let Some(plan) = self.plan else { return };
+        let individually = match &to {
+            Destination::Node(node) => core::slice::from_ref(node),
+            Destination::Address(_) => return network.send(to, header, &[], bytes),
+            Destination::Members => {
+                if let Some(size) = plan.group {
+                    let header = DatagramHeader { flags: header.flags | FLAG_MULTICAST, ..*header };
+                    network.send_on_path((Recipients::Group, size), &header, &[], bytes);
+                }
+                if plan.full > 0 {
+                    let to = Recipients::Nodes(&plan.unicast[..plan.full]);
+                    network.send_on_path((to, plan.full_bytes), header, &[], bytes);
+                }
+                &plan.unicast[plan.full..plan.count]
+            }
+        };
+        for node in individually {
+            let to = Recipients::Destination(Destination::Node(*node));
+            network.send_on_path((to, self.path(*node).mtu.datagram_bytes()), header, &[], bytes);
+        }
+    }
+}
