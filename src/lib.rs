@@ -101,6 +101,10 @@ pub mod conformance;
 #[cfg(feature = "fix-sessions")]
 #[path = "api/fix.rs"]
 pub mod fix;
+#[cfg(feature = "io")]
+#[doc(hidden)]
+#[path = "api/runtime.rs"]
+pub mod runtime;
 #[cfg(feature = "client")]
 #[path = "api/subscribe.rs"]
 pub mod subscribe;
@@ -119,6 +123,9 @@ pub use quorate_machine::service;
 pub use quorate_machine::{state, typed};
 
 // Internals. They stay public because released programs and the tools import them.
+#[cfg(feature = "io")]
+#[doc(hidden)]
+pub use quorate_io as io;
 #[cfg(feature = "main")]
 #[doc(hidden)]
 pub use quorate_program as cli;
@@ -133,9 +140,6 @@ pub use {
     quorate_machine::session,
     quorate_replica as replica, quorate_subscription as subscription, quorate_transport as stream,
 };
-#[cfg(feature = "io")]
-#[doc(hidden)]
-pub use {quorate_io as io, quorate_runtime as runtime};
 
 #[cfg(feature = "io")]
 pub use api::{admin, config, environment, events, locations, log, messages};
@@ -169,7 +173,7 @@ pub use self::UdpClient as HostClient;
 
 #[cfg(feature = "main")]
 inventory::submit! {
-    quorate_runtime::terminal::Sources {
+    quorate_admin::terminal::Sources {
         commit: option_env!("QUORATE_BUILD_COMMIT"),
         checkout: option_env!("QUORATE_CHECKOUT"),
     }

@@ -11,8 +11,8 @@ use libfuzzer_sys::fuzz_target;
 use quorate::frame::locations::Record;
 use quorate::session::Locations;
 use quorate::types::{Sequence, Timestamp};
-use quorate_ops::edge::api::views::record_json;
-use supervisor::edge;
+use quorate_edge::api::views::record_json;
+use supervisor::{api, net};
 
 fuzz_target!(|bytes: &[u8]| {
     if let [b'm', lines @ ..] = bytes {

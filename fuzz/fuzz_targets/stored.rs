@@ -29,7 +29,7 @@ use quorate::service::{Context, Fingerprint, StreamName};
 use quorate::session::{read_locations, read_schema};
 use quorate::typed::prelude::*;
 use quorate::types::{Leadership, Position};
-use quorate_ops::telemetry::slow_files::SlowRecord;
+use quorate_admin::telemetry::slow_files::SlowRecord;
 use replica::Replica;
 use zerocopy::IntoBytes;
 

@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 use quorate::service::built_in::book::command::Command;
 use quorate::service::built_in::book::file::{OrderFile, Row};
 use quorate::text::{Lines, escape, read_to_string_lossy};
-use quorate_ops::admin::protocol::Request;
+use quorate_admin::protocol::Request;
 use quorate_sdk::config::{read_members, write_members};
 
 const LINE_BYTES_MAX: usize = 512;

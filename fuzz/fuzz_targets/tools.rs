@@ -6,13 +6,14 @@
 
 #[path = "../../src/cli/inspect/log/trace/encodings.rs"]
 mod encodings;
+#[allow(unused_imports)] // it passes constants on to the subcommands
 #[path = "../../src/cli/data/layout.rs"]
 mod layout;
 #[path = "../../src/cli/inspect/log/trace/party.rs"]
 mod party;
 #[path = "../../src/cli/inspect/protocols/mod.rs"]
 mod protocols;
-#[path = "../../src/runtime/fix/quickfix.rs"]
+#[path = "../../src/fix-gateway/quickfix.rs"]
 mod quickfix;
 #[path = "../../src/cli/data/session_file.rs"]
 mod session_file;

@@ -2,13 +2,13 @@
 
 #![allow(dead_code)] // the included files also serve the supervisor
 
-#[path = "../../src/ops/edge/supervisor/line.rs"]
+#[path = "../../src/edge/supervisor/line.rs"]
 mod line;
-#[path = "../../src/ops/edge/supervisor/message.rs"]
+#[path = "../../src/edge/supervisor/message.rs"]
 mod message;
-#[path = "../../src/ops/edge/supervisor/output_buffer.rs"]
+#[path = "../../src/edge/supervisor/output_buffer.rs"]
 mod output_buffer;
-#[path = "../../src/ops/edge/supervisor/states.rs"]
+#[path = "../../src/edge/supervisor/states.rs"]
 mod states;
 
 use std::fmt::Debug;
@@ -26,22 +26,20 @@ use output_buffer::OutputBuffer;
 use states::{ModuleStates, StateCell};
 
 /// Stands in for the private items that `output_buffer.rs` imports.
-pub(crate) mod edge {
-    pub(crate) mod api {
-        pub(crate) mod views {
-            pub(crate) use quorate_ops::edge::api::views::OutputPage;
+pub(crate) mod api {
+    pub(crate) mod views {
+        pub(crate) use quorate_edge::api::views::OutputPage;
 
-            pub(crate) fn to_json(page: &OutputPage) -> serde_json::Value {
-                serde_json::json!(page)
-            }
+        pub(crate) fn to_json(page: &OutputPage) -> serde_json::Value {
+            serde_json::json!(page)
         }
     }
+}
 
-    pub(crate) mod net {
-        pub(crate) mod secret {
-            pub(crate) fn random_id() -> u64 {
-                7 << 16
-            }
+pub(crate) mod net {
+    pub(crate) mod secret {
+        pub(crate) fn random_id() -> u64 {
+            7 << 16
         }
     }
 }

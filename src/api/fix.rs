@@ -9,8 +9,8 @@
 //! therefore need no dictionary or time zone. The session layer answers on the counterparty's
 //! private stream, which holds FIX messages and instructions for the gateway.
 
-pub use quorate_machine::fix::*;
 #[cfg(all(feature = "fix", feature = "main"))]
-pub use quorate_runtime::fix::program::{GatewayArgs, gateway_main};
+pub use quorate_fix_gateway::program::{GatewayArgs, gateway_main};
 #[cfg(feature = "fix")]
-pub use quorate_runtime::fix::{Counterparty, Gateway, GatewayConfig, GatewayError, GatewayHandle};
+pub use quorate_fix_gateway::{Counterparty, Gateway, GatewayConfig, GatewayError, GatewayHandle};
+pub use quorate_machine::fix::*;

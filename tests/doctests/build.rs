@@ -12,7 +12,7 @@ fn main() -> io::Result<()> {
     // In its own archive, this package has no sources beside it.
     for entry in fs::read_dir(sources).into_iter().flatten() {
         let entry = entry?;
-        if entry.path().join("Cargo.toml").exists() {
+        if holds_crates(&entry.path()) {
             copy_comments(&entry.path(), &entry.file_name().to_string_lossy(), &mut modules)?;
         }
     }
@@ -21,6 +21,12 @@ fn main() -> io::Result<()> {
     }
     let output = env::var_os("OUT_DIR").expect("Cargo sets it for build scripts");
     fs::write(Path::new(&output).join("examples.rs"), modules)
+}
+
+/// The other entries of `src` belong to the package `quorate`, which runs its own examples.
+fn holds_crates(path: &Path) -> bool {
+    let mut children = fs::read_dir(path).into_iter().flatten().flatten();
+    path.join("Cargo.toml").exists() || children.any(|child| holds_crates(&child.path()))
 }
 
 fn copy_comments(path: &Path, name: &str, modules: &mut String) -> io::Result<()> {
@@ -34,6 +40,7 @@ fn copy_comments(path: &Path, name: &str, modules: &mut String) -> io::Result<()
         let text = fs::read_to_string(path)?;
         let _ = writeln!(modules, "#[doc = {text:?}] mod {} {{}}", name.replace('-', "_"));
     } else if let Some(name) = name.strip_suffix(".rs") {
+        let name = name.replace('-', "_");
         let text = fs::read_to_string(path)?;
         let lines: Vec<_> = (1..).zip(text.lines().map(doc_line)).collect();
         for comment in lines.split(|(_, line)| line.is_none()) {

@@ -7,7 +7,7 @@ const EXCEPTIONS: &[&str] = &[
     // A FIX counterparty states the number that it expects only in a Logout's text.
     "src/engine/machine/fix/session/dial.rs",
     // The refusals of released nodes.
-    "src/ops/admin/protocol/codec.rs",
+    "src/admin/protocol/codec.rs",
     // The codec of the notices to subscribers.
     "src/engine/subscription/notice.rs",
     // A schema lists its faults as text.

@@ -12,7 +12,7 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 #[test]
 fn status_page_is_current() {
-    let types = read("src/ops/admin/status.rs") + &read("src/ops/admin/sites.rs");
+    let types = read("src/admin/status.rs") + &read("src/admin/sites.rs");
     let mut keys = String::from("| Key | Meaning |\n|---|---|\n");
     write_keys(&mut keys, &types, "Status", "", &mut BTreeMap::new());
 
@@ -27,7 +27,7 @@ fn status_page_is_current() {
     }
 
     let page = read("docs/reference/status.md");
-    let page = with_table(&page, "src/ops/admin/status.rs", &keys);
+    let page = with_table(&page, "src/admin/status.rs", &keys);
     assert_current(
         "docs/reference/status.md",
         &with_table(&page, "src/engine/base/link/counters.rs", &counters),
@@ -36,7 +36,7 @@ fn status_page_is_current() {
 
 #[test]
 fn a_metric_on_the_status_page_reads_the_key_of_its_row() {
-    let source = read("src/ops/http/metrics.rs");
+    let source = read("src/monitoring/http/metrics.rs");
     let page = read("docs/reference/status.md");
     let rows: Vec<_> = page.lines().filter_map(|row| row.split_once("Metric: `quorate_")).collect();
     assert!(!rows.is_empty(), "the status page names no metric");
@@ -61,8 +61,8 @@ fn limits_page_is_current() {
 
 #[test]
 fn fix_file_page_is_current() {
-    let source = read("src/runtime/fix/config.rs");
-    let shared = fields(&read("src/runtime/fix/defaults.rs"), "struct Defaults {\n");
+    let source = read("src/fix-gateway/config.rs");
+    let shared = fields(&read("src/fix-gateway/defaults.rs"), "struct Defaults {\n");
     let shared: Vec<_> = shared.iter().map(|field| format!("`{}`", field.key)).collect();
     let (last, others) = shared.split_last().unwrap();
     let shared = format!("The table `[defaults]` takes {} and {last}.\n", others.join(", "));
@@ -73,13 +73,13 @@ fn fix_file_page_is_current() {
     let dialling = counterparty.split_off(connect);
 
     let mut page = read("docs/reference/fix-file.md");
-    page = with_table(&page, "src/runtime/fix/defaults.rs", &shared);
+    page = with_table(&page, "src/fix-gateway/defaults.rs", &shared);
     for (part, keys) in
         [("gateway", gateway), ("counterparty", counterparty), ("dialling", dialling)]
     {
         page = with_table(
             &page,
-            &format!("src/runtime/fix/config.rs ({part})"),
+            &format!("src/fix-gateway/config.rs ({part})"),
             &settings_table(&keys),
         );
     }

@@ -13,7 +13,7 @@ const FOLDERS: &[&str] = &[
     "src/engine/transport",
     "src/engine/handoff",
     "src/sim",
-    "src/ops",
+    "src/monitoring",
     "src/runtime",
     "src/io",
     "src/engine/client",

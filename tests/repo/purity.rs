@@ -17,7 +17,7 @@ const HOST: &[&str] = &[
     "src/engine/machine/fix/file.rs",
     "src/engine/machine/testing/",
     "src/main.rs",
-    "src/ops/",
+    "src/monitoring/",
     "src/runtime/",
     "src/sim/command.rs",
     "src/testing/",

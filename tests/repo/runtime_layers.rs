@@ -1,4 +1,4 @@
-//! The order of the folders in `src/sdk`, `src/ops` and `src/runtime`, and the absence of import cycles among handlers.
+//! The order of the folders in `src/sdk`, `src/monitoring` and `src/runtime`, and the absence of import cycles among handlers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,14 +87,16 @@ fn cycles(sources: &[Source], folder: &str) -> Vec<String> {
 
 #[test]
 fn runtime_folders_import_only_lower_folders() {
-    let found: Vec<_> =
-        sources(&["src/sdk", "src/ops", "src/runtime"]).iter().flat_map(upward_imports).collect();
+    let found: Vec<_> = sources(&["src/sdk", "src/monitoring", "src/runtime"])
+        .iter()
+        .flat_map(upward_imports)
+        .collect();
     assert!(found.is_empty(), "imports against the order:\n{}", found.join("\n"));
 }
 
 #[test]
 fn handlers_have_no_import_cycles() {
-    let sources = sources(&["src/ops", "src/runtime"]);
+    let sources = sources(&["src/monitoring", "src/runtime"]);
     for folder in HANDLERS {
         let found = cycles(&sources, folder);
         assert!(found.is_empty(), "import cycles in {folder}:\n{}", found.join("\n"));
@@ -103,7 +105,7 @@ fn handlers_have_no_import_cycles() {
 
 #[test]
 fn upward_imports_and_cycles_are_found() {
-    let admin = |text| upward_imports(&Source::of("src/ops/admin/client.rs", text)).len();
+    let admin = |text| upward_imports(&Source::of("src/admin/client.rs", text)).len();
     assert_eq!(admin("use super::status::Status;\nuse quorate_sdk::names::Endpoint;"), 0);
     assert_eq!(admin("use crate::{telemetry::counters, node::Node};"), 1);
     assert_eq!(admin("fn f() -> super::super::node::Node {}"), 1);

@@ -2,14 +2,14 @@
 
 use std::io::{self, Write};
 
+use quorate_admin::calls::HOLD_NOTICE;
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_io::net::peer::Peer;
 use quorate_journal::recovery::AcceptedLoss;
-use quorate_runtime::Host;
-use quorate_runtime::admin::calls::HOLD_NOTICE;
 use quorate_runtime::node::recovery::accept_loss::{accept, plan};
-use quorate_runtime::terminal::with_stdout;
 use quorate_sdk::config::Settings;
+use quorate_sdk::environment::Host;
 use serde_json::json;
 
 use crate::confirmation::Confirmation;

@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin::channel::AdminChannel;
+pub use quorate_admin::client::AdminClient as Admin;
+use quorate_admin::deadline::Deadline;
+use quorate_admin::operator_file::OperatorFile;
+use quorate_admin::protocol::response::{Exported, Outage};
+use quorate_admin::protocol::views::Accepted;
+use quorate_admin::protocol::{Request, Route};
+use quorate_admin::status::Health;
+use quorate_admin::{health_socket, remote_list};
 use quorate_base::types::GroupId;
-use quorate_runtime::LocationCaller;
-use quorate_runtime::admin::channel::AdminChannel;
-pub use quorate_runtime::admin::client::AdminClient as Admin;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::admin::protocol::response::{Exported, Outage};
-use quorate_runtime::admin::protocol::views::Accepted;
-use quorate_runtime::admin::protocol::{Request, Route};
-use quorate_runtime::admin::{health_socket, remote_list};
-use quorate_runtime::status::Health;
+use quorate_edge::api::admin::LocationCaller;
 use quorate_sdk::config::Settings;
 
 use super::failure::Failure;

@@ -6,6 +6,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
+use quorate_admin::protocol::views::Accepted;
+use quorate_admin::protocol::{Refusal, Request, Route};
+use quorate_admin::status::Status;
+use quorate_admin::terminal::complain;
 use quorate_base::text::counted;
 use quorate_base::types::{Generation, GroupId, Position, Timestamp};
 use quorate_io::LogReader;
@@ -22,12 +26,8 @@ use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::state::service_name;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
-use quorate_runtime::admin::protocol::views::Accepted;
-use quorate_runtime::admin::protocol::{Refusal, Request, Route};
 use quorate_runtime::node::description;
 use quorate_runtime::state_limits;
-use quorate_runtime::status::Status;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::{Settings, units};
 
 use super::backup_series::Series;

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_base::types::GroupId;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::backup::read_manifest;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use crate::failure::Failure;

@@ -2,6 +2,7 @@
 
 use std::{io, panic};
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::types::Position;
 use quorate_io::disk::read_only::BesideDisk;
@@ -14,7 +15,6 @@ use quorate_replica::{Place, ReplayLog, stop_in};
 use quorate_runtime::erased::AnyService;
 use quorate_runtime::node::has_diverged;
 use quorate_runtime::state_limits;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use super::replay::end_position;

@@ -2,8 +2,8 @@
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
-use quorate_runtime::terminal::{complain, with_stdout};
 
 use crate::failure::Failure;
 

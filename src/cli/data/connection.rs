@@ -6,8 +6,10 @@ use quorate_base::limits::COMMAND_BYTES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_client::ClientState;
-use quorate_runtime::{ClientConfig, ConnectError};
-use quorate_runtime::{ConnectOptions, UdpClient, UdpReader};
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::reader::UdpReader;
+use quorate_sdk::client::session::ConnectError;
+use quorate_sdk::client::session::{ConnectOptions, UdpClient};
 use quorate_sdk::config::{ConfigBuilder, GroupSettings, Settings};
 
 use super::codec::Codec;

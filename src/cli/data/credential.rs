@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use quorate_runtime::Credential;
+use quorate_sdk::security::credential::Credential;
 
 use crate::failure::Failure;
 

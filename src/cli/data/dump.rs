@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::{counted, escape};
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
 use quorate_machine::typed::Schema;
 use quorate_machine::typed::schema::Row;
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_subscription::position::StreamPosition;
 
 use super::codec::Codec;

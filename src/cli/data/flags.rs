@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use quorate_io::disk::links;
-use quorate_runtime::ClientConfig;
+use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::{
     ConfigBuilder, ConfigError, ConfigErrors, Origin, Rule, Settings, default_file_among,
 };

@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
+use quorate_admin::client::AdminError;
+use quorate_admin::status::VoterStatus;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::state::service_name;
-use quorate_runtime::AdminError;
-use quorate_runtime::status::VoterStatus;
 use quorate_sdk::config::Settings;
 
 use crate::admin::Admin;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::counted;
 use quorate_base::types::Position;
 use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
-use quorate_runtime::terminal::complain;
 
 use crate::failure::Failure;
 

@@ -4,8 +4,8 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::{io, mem};
 
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
-use quorate_runtime::terminal::with_stdout;
 
 /// With this many bytes waiting, the caller should stop producing output.
 const BACKLOG_BYTES_MAX: usize = 64 * 1024;

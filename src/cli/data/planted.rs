@@ -5,9 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_io::net::peer::Peer;
-use quorate_runtime::terminal::complain;
 
 use crate::layout::{CONFIG_DIR, name_of, signs_of_unit};
 

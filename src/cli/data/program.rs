@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use quorate_machine::service::{Service, ServiceKind};
-use quorate_runtime::Host;
 use quorate_runtime::erased::AnyService;
 use quorate_runtime::node::check_configured_service;
 use quorate_runtime::node::start::application::Application;
 use quorate_sdk::config::{ConfigErrors, GroupSettings, Settings};
+use quorate_sdk::environment::Host;
 
 use crate::codec::Codec;
 

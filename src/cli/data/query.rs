@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::limits::LOCAL_QUESTION_BYTES_MAX;
 use quorate_base::types::{Nanos, NodeId, Sequence};
 use quorate_client::{Lag, ReadConsistency, ReadOutcome};
 use quorate_machine::service::{MessageKind, Rejection};
-use quorate_runtime::terminal::{complain, with_stdout};
-use quorate_runtime::{Read, ReadError, UdpReader};
+use quorate_sdk::client::reader::{Read, ReadError, UdpReader};
 use quorate_sdk::config::units;
 
 use super::codec::Codec;

@@ -3,6 +3,7 @@
 
 use std::num::NonZeroU64;
 
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::types::Sequence;
 use quorate_io::disk::files::FileDisk;
@@ -14,7 +15,6 @@ use quorate_runtime::node::check_service;
 use quorate_runtime::node::recovery::divergence;
 use quorate_runtime::node::recovery::rebuild::Base;
 use quorate_runtime::state_limits;
-use quorate_runtime::terminal::with_stdout;
 use quorate_sdk::config::Settings;
 use serde_json::json;
 

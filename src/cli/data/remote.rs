@@ -4,14 +4,14 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::frame::output::StreamName;
 use quorate_base::types::NodeId;
 use quorate_machine::service::ServiceKind;
-use quorate_runtime::ClientConfig;
-use quorate_runtime::terminal::{complain, with_stdout};
-use quorate_runtime::{Message, Subscriber};
+use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::units;
+use quorate_sdk::subscription::subscriber::{Message, Subscriber};
 use quorate_subscription::client::SubscribeError;
 use quorate_subscription::history::Claim;
 use quorate_subscription::history::Start;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_base::types::{Position, Sequence};
@@ -21,7 +22,6 @@ use quorate_replica::{Place, ReplayLog};
 use quorate_runtime::erased::AnyService;
 use quorate_runtime::node::check_service;
 use quorate_runtime::state_limits;
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::Settings;
 
 use super::codec::Codec;

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use quorate_admin::members::Member;
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::text::escape;
@@ -21,12 +23,10 @@ use quorate_journal::snapshot::SnapshotReader;
 use quorate_journal::state::recorded_end::newest_snapshot;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
-use quorate_runtime::admin::members::Member;
 use quorate_runtime::node::check_service;
 use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_runtime::state_limits;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use super::backup::{PaceFlags, of_old_data, streams_at};

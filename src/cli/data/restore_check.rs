@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::versions::{ApplyStop, VersionRange};
 use quorate_base::text::escape::quoted;
 use quorate_io::disk::read_only::BesideDisk;
@@ -15,7 +16,6 @@ use quorate_machine::session::State;
 use quorate_replica::ReplayLog;
 use quorate_runtime::node::description;
 use quorate_runtime::state_limits;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use crate::program;

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::{counted, escape};
 use quorate_base::types::{Sequence, Timestamp};
 use quorate_io::disk::archive::histories_after;
@@ -10,7 +11,6 @@ use quorate_io::disk::set_aside::folders;
 use quorate_journal::backup::point::{Entry, Gap, Source, Target};
 use quorate_journal::backup::{Flaw, Manifest};
 use quorate_journal::state::node_state::NODE_STATE_NAME;
-use quorate_runtime::terminal::complain;
 
 use super::set_aside::state_in;
 use crate::failure::Failure;

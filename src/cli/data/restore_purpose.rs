@@ -3,17 +3,17 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use quorate_admin::calls::HOLD_NOTICE;
+use quorate_admin::recovery::{fencing_step, majority_warning};
+use quorate_admin::terminal::complain;
 use quorate_base::frame::history::Seen;
 use quorate_base::generations::{Holding, Wait};
 use quorate_base::types::{Generation, Leadership, Timestamp};
 use quorate_io::disk::files::{DiskError, FileDisk};
 use quorate_io::net::peer::Peer;
 use quorate_journal::state::history_notes::store_wait;
-use quorate_runtime::admin::calls::HOLD_NOTICE;
-use quorate_runtime::admin::recovery::{fencing_step, majority_warning};
 use quorate_runtime::node::recovery::peers::Peers;
 use quorate_runtime::node::survivor::force_restored_over;
-use quorate_runtime::terminal::complain;
 
 use super::restore::Job;
 use super::set_aside::OldData;

@@ -1,5 +1,6 @@
 //! `quorate schema`, and how `send`, `query` and `subscribe` learn or check the cluster's schema.
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_client::{ReadConsistency, ReadOutcome};
@@ -7,8 +8,8 @@ use quorate_inspect::leader_schema::{named_service, of_leader};
 use quorate_machine::service::schema::SERVICE_QUERY;
 use quorate_machine::service::{Rejection, ServiceKind};
 use quorate_machine::typed::Schema;
-use quorate_runtime::terminal::complain;
-use quorate_runtime::{ReadError, UdpClient, UdpReader};
+use quorate_sdk::client::reader::{ReadError, UdpReader};
+use quorate_sdk::client::session::UdpClient;
 
 use super::codec::Codec;
 use super::connection::{ClientFlags, Connection};

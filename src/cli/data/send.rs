@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, Timestamp};
@@ -21,9 +22,8 @@ use quorate_machine::service::built_in::book::command::{
 use quorate_machine::service::built_in::book::{Query, report};
 use quorate_machine::service::describe::Description;
 use quorate_machine::service::{MessageKind, Rejection};
-use quorate_runtime::UdpClient;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::client::deadline::deadline_after;
+use quorate_sdk::client::session::UdpClient;
 use quorate_sdk::config::units;
 
 use super::connection::{ClientFlags, Connection};

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
 
+use quorate_admin::terminal::complain;
 use quorate_base::link::{EventReceiver, EventSender, ServiceEvent, outlet};
 use quorate_base::text::escape;
 use quorate_io::process::unread::{check_reader, unread_bytes};
 use quorate_machine::service::{MessageKind, Service};
-use quorate_runtime::ClientConfig;
 use quorate_runtime::calls::handle_in_order;
 use quorate_runtime::erased::AnyService;
-use quorate_runtime::terminal::complain;
+use quorate_sdk::client::file::ClientConfig;
 
 const IDLE: Duration = Duration::from_secs(60);
 /// How often the reader's progress is checked while it has lines to read.

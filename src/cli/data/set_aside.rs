@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_FINDINGS;
 use quorate_base::text::escape;
 use quorate_base::types::Position;
@@ -25,7 +26,6 @@ use quorate_runtime::node::recovery::peers::{Copies, Peers};
 use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::is_node_file;
 use quorate_runtime::node::survivor::ForcedRecoveryError;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use crate::confirmation::Confirmation;

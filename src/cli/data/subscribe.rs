@@ -7,15 +7,15 @@ use std::{mem, thread};
 
 use serde_json::json;
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::output::{NameError, StreamName};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::describe::Description;
 use quorate_machine::typed::Schema;
-use quorate_runtime::ClientConfig;
-use quorate_runtime::Message;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::client::background::nanoseconds;
+use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::client::schema;
+use quorate_sdk::subscription::subscriber::Message;
 use quorate_subscription::history::Start;
 
 use super::codec::{Codec, with_value};

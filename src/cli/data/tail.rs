@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::output::StreamName;
 use quorate_base::frame::payload::CommandPrefix;
@@ -14,8 +15,7 @@ use quorate_base::types::{Position, Sequence};
 use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_journal::segment::reader::Found;
 use quorate_machine::service::MessageKind;
-use quorate_runtime::ClientConfig;
-use quorate_runtime::terminal::complain;
+use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::Settings;
 use quorate_subscription::history::Start;
 use quorate_subscription::position::StreamPosition;

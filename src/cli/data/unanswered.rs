@@ -3,10 +3,10 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use quorate_admin::channel::AdminChannel;
+use quorate_admin::protocol::{Request, Route};
 use quorate_base::error::{EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
-use quorate_runtime::admin::channel::AdminChannel;
-use quorate_runtime::admin::protocol::{Request, Route};
 use serde_json::Value;
 
 use crate::failure::Failure;

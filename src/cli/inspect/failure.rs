@@ -5,13 +5,14 @@ use core::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 
+use quorate_admin::client::AdminError;
+use quorate_admin::telemetry::event_sink::Severity;
+use quorate_admin::terminal::{complain_as, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::text::escape;
 use quorate_io::disk::files::DiskError;
-use quorate_runtime::events::Severity;
+use quorate_runtime::NodeError;
 use quorate_runtime::node::survivor::ForcedRecoveryError;
-use quorate_runtime::terminal::{complain_as, with_stdout};
-use quorate_runtime::{AdminError, NodeError};
 use quorate_sdk::config::ConfigErrors;
 
 /// The result of a subcommand's `run`. `Ok` holds the exit code.

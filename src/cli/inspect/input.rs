@@ -10,13 +10,13 @@ use std::{mem, thread, vec};
 
 use serde_json::json;
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::{Lines, ReadError, editor_artifact, escape};
 use quorate_machine::service::MessageKind;
 use quorate_machine::service::ServiceKind;
 use quorate_machine::service::built_in::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
 use quorate_machine::typed::Schema;
-use quorate_runtime::terminal::{complain, with_stdout};
 
 use super::codec::Codec;
 use super::json_input::{self, JsonInput};

@@ -4,7 +4,7 @@ use quorate_client::{Outcome as Answered, Refusal};
 use quorate_machine::service::ServiceKind;
 use quorate_machine::service::schema::{SERVICE_ANSWER, SERVICE_QUERY};
 use quorate_machine::typed::Schema;
-use quorate_runtime::UdpClient;
+use quorate_sdk::client::session::UdpClient;
 
 use crate::codec::Codec;
 use crate::failure::Failure;

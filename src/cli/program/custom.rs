@@ -12,10 +12,10 @@ use quorate_data::service_events::NewHandler;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;
 use quorate_machine::typed::{Machine, Message};
-use quorate_runtime::Client;
-use quorate_runtime::ClientConfig;
 use quorate_runtime::calls::{Calls, handle_in_order};
 use quorate_runtime::messages::Messenger;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::shared::Client;
 use quorate_sdk::config::GroupSettings;
 
 /// Like [`main`](crate::main), with a handler for the service's events. `tools/examples/credit.rs` is
@@ -147,7 +147,7 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
             }),
         });
         quorate_data::program::set_custom();
-        quorate_runtime::terminal::set_own_version(&version);
+        quorate_admin::terminal::set_own_version(&version);
         super::run(&|_: &GroupSettings| factory(), handler, messages, &|| {
             Some(Probe::new(Box::new(factory())))
         })

@@ -18,6 +18,8 @@ mod tools;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use quorate_admin::terminal::help::{self, Completions, Groups, Manual};
+use quorate_admin::terminal::own_version;
 use quorate_data::program::Program;
 use quorate_data::service_events::NewHandler;
 use quorate_data::{
@@ -26,8 +28,6 @@ use quorate_data::{
 use quorate_inspect::codec::Codec;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;
-use quorate_runtime::terminal::help::{self, Completions, Groups, Manual};
-use quorate_runtime::terminal::own_version;
 use quorate_sdk::config::GroupSettings;
 
 pub use quorate_data::{follow, launcher};
@@ -81,7 +81,7 @@ const GROUPS: Groups = &[
 #[command(version = own_version().unwrap_or(env!("CARGO_PKG_VERSION")))]
 #[cfg_attr(
     feature = "fix",
-    command(subcommands = quorate_runtime::fix::program::offered_subcommand())
+    command(subcommands = quorate_fix_gateway::program::offered_subcommand())
 )]
 struct Cli {
     #[command(subcommand)]

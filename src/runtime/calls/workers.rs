@@ -8,13 +8,13 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::schedule::{End, Job, Schedule};
 use super::{Handler, Plan, Results};
+use quorate_admin::terminal::complain;
 use quorate_base::limits::CALL_RESULT_BYTES_MAX;
 use quorate_base::link::outlet::{EventReceiver, Receipt, UnderWay};
 use quorate_base::text::escape;
 use quorate_base::types::Nanos;
 use quorate_io::clock::SystemClock;
 use quorate_io::process::panic_shield::Shield;
-use quorate_ops::terminal::complain;
 
 const IDLE: Duration = Duration::from_secs(60);
 /// How often a thread that waits for the node checks that the node still leads.

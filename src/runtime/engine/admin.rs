@@ -6,13 +6,13 @@ use serde_json::Value;
 
 use super::Engine;
 use super::election::ELECTION_TIMEOUT;
+use quorate_admin::client::{AdminClient, AdminError};
+use quorate_admin::members::Members;
+use quorate_admin::protocol::{Addresses, MemberAction, Request, Setting};
+use quorate_admin::upgrade::UpgradeStatus;
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::text::escape;
 use quorate_base::types::{NodeId, Position, Sequence};
-use quorate_ops::admin::client::{AdminClient, AdminError};
-use quorate_ops::admin::members::Members;
-use quorate_ops::admin::protocol::{Addresses, MemberAction, Request, Setting};
-use quorate_ops::admin::upgrade::UpgradeStatus;
 use quorate_sdk::environment::Environment;
 use quorate_sdk::names::Endpoint;
 

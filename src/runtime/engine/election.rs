@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::{Engine, EngineStatus};
+use quorate_admin::channel::AdminChannel;
+use quorate_admin::protocol::{Refusal, Reply, Request, Route};
 use quorate_machine::service::Role;
-use quorate_ops::admin::channel::AdminChannel;
-use quorate_ops::admin::protocol::{Refusal, Reply, Request, Route};
 use quorate_sdk::environment::Environment;
 
 /// How long an operation waits for a leader, or for the first entry.

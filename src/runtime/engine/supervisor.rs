@@ -12,8 +12,8 @@ use crate::erased::AnyEnvironment;
 use crate::node::control::Ended;
 use crate::node::start::restart_loop::Launcher;
 use crate::node::{Node, NodeError};
+use quorate_admin::telemetry::event_sink::NodeEvent;
 use quorate_base::link::Shared;
-use quorate_ops::telemetry::event_sink::NodeEvent;
 
 /// A handle to that thread.
 pub(super) struct Supervisor {

@@ -7,10 +7,10 @@ use std::{io, thread};
 #[cfg(feature = "main")]
 pub use super::catch_up::failure_notice::send as announce_failure;
 use super::control::cluster::feature_level::level_markers;
+use quorate_admin::protocol::response::RestartCheck;
+use quorate_admin::status::{Build, Status};
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_io::random::random_u64;
-use quorate_ops::admin::protocol::response::RestartCheck;
-use quorate_ops::admin::status::{Build, Status};
 use quorate_sdk::config::Settings;
 
 /// Begins a forwarded command with which a failed node gives its reason. No operator can send one.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use super::access::{Access, User};
 use super::peer::Peer;
 use super::positions::{Position, PositionFile};
+use quorate_admin::telemetry::subscribers::{Label, Measured};
 use quorate_base::types::{Generation, Nanos};
 use quorate_io::clock::wall_time;
 use quorate_journal::output::{Margin, OutputReader};
-use quorate_ops::telemetry::subscribers::{Label, Measured};
 
 /// Disconnected subscribers that are remembered. One more replaces the one that left first.
 const ABSENT_MAX: usize = 1024;

@@ -3,9 +3,9 @@
 use super::access::User;
 use super::peer::Peer;
 use super::state::SharedState;
+use quorate_admin::telemetry::subscribers::{Listed, Roster};
 use quorate_base::types::Nanos;
 use quorate_journal::output::OutputReader;
-use quorate_ops::telemetry::subscribers::{Listed, Roster};
 use quorate_transport::auth::keys::KeyKind;
 
 /// Renews the list once a second.

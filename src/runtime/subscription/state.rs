@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustls::ServerConfig;
 
 use super::access::KeyPasswords;
-use quorate_ops::telemetry::subscribers::{Measured, Roster};
+use quorate_admin::telemetry::subscribers::{Measured, Roster};
 use quorate_subscription::currency::Verdict;
 
 /// Totals since the node started, and the current number of subscribers.

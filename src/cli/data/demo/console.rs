@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_admin::operator_file::OperatorFile;
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::types::Nanos;
 use quorate_client::ClientState;
-use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::terminal::with_stdout;
-use quorate_runtime::{ConnectOptions, UdpClient};
+use quorate_sdk::client::session::{ConnectOptions, UdpClient};
 use quorate_sdk::config::Settings;
 use serde_json::json;
 

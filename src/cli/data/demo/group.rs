@@ -8,11 +8,11 @@ use std::process::Stdio;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
+use quorate_admin::protocol::Request;
+use quorate_admin::status::Status;
 use quorate_base::limits::SEGMENT_BYTES_DEFAULT;
 use quorate_base::text::escape;
 use quorate_io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::status::Status;
 use quorate_sdk::config::{ConfigBuilder, Settings};
 
 use super::{Args, check};

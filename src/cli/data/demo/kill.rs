@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate_admin::status::{Role, Status, VoterStatus};
 use quorate_base::prng::Prng;
-use quorate_runtime::status::{Role, Status, VoterStatus};
 
 use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::load::{Load, Source};

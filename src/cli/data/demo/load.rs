@@ -20,7 +20,7 @@ use quorate_machine::service::ServiceKind;
 use quorate_machine::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
 use quorate_machine::service::built_in::book::report::stale_dropped;
 use quorate_machine::service::built_in::generator::Generator;
-use quorate_runtime::{ConnectOptions, UdpClient};
+use quorate_sdk::client::session::{ConnectOptions, UdpClient};
 use quorate_sdk::config::Settings;
 
 use super::acknowledged::Acknowledged;

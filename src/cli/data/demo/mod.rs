@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::counted;
 use quorate_machine::service::ServiceKind;
-use quorate_runtime::terminal::with_stdout;
 use quorate_sdk::config::units;
 
 use self::group::Group;

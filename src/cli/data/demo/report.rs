@@ -6,8 +6,8 @@ use std::io::{self, Write};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
+use quorate_admin::status::Status;
 use quorate_base::text::counted;
-use quorate_runtime::status::Status;
 
 use super::load::Load;
 use super::verify::Verified;

@@ -2,6 +2,7 @@
 
 use zerocopy::FromBytes;
 
+use quorate_admin::status::Status;
 use quorate_base::frame::Kind;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::types::{ClientSequence, Sequence, SessionId};
@@ -9,7 +10,6 @@ use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_machine::service::BuiltIn;
 use quorate_machine::session::{Outcome, State};
 use quorate_runtime::state_limits;
-use quorate_runtime::status::Status;
 use quorate_sdk::config::Settings;
 
 use super::group::Group;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate_runtime::doctor::host::{CpuWatch, Disturbance, cpu_model, is_virtual};
+use quorate_monitoring::doctor::host::{CpuWatch, Disturbance, cpu_model, is_virtual};
 use serde_json::{Value, json};
 
 /// Facts about the host, read once at the start.
@@ -49,7 +49,7 @@ impl Environment {
     pub fn to_json(&self) -> Value {
         json!({
             "version": env!("CARGO_PKG_VERSION"),
-            "commit": quorate_runtime::terminal::commit(),
+            "commit": quorate_admin::terminal::commit(),
             "build": if is_debug_build() { "debug" } else { "release" },
             "kernel": self.kernel,
             "cpu": self.cpu_model,

@@ -18,8 +18,8 @@ use std::sync::atomic::AtomicBool;
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use quorate_admin::terminal::with_stdout;
 use quorate_base::text::escape;
-use quorate_runtime::terminal::with_stdout;
 
 use crate::failure::Failure;
 

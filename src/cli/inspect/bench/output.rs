@@ -11,8 +11,8 @@ use hdrhistogram::serialization::interval_log::{
 };
 use serde_json::{Map, Value, json};
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_runtime::terminal::complain;
 
 use crate::failure::Failure;
 

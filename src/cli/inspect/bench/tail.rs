@@ -7,9 +7,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use quorate_admin::telemetry::slow_files::{Held, SlowRecord};
 use quorate_base::types::GroupId;
 use quorate_replica::waits::{Cause, SLOW_BATCH_NS};
-use quorate_runtime::{Held, SlowRecord};
 
 use super::svg::{Axis, Chart, Line, escape};
 use crate::failure::Failure;

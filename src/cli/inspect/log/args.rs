@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use crate::failure::{Failure, Outcome, with_output};
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_io::disk::custom_storage;
 use quorate_io::disk::files::lock_holder;
@@ -15,7 +16,6 @@ use quorate_io::memory::hot_tier::told_tier;
 use quorate_io::memory::shared_page::SharedReader;
 use quorate_io::process::background;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
-use quorate_runtime::terminal::complain;
 
 /// The log to read.
 #[derive(clap::Args)]

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome, with_output};
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::run::is_inner;
@@ -30,7 +31,6 @@ use quorate_journal::snapshot::{set_aside, snapshots};
 use quorate_journal::state::node_state::{NODE_STATE_NAME, NodeState, NodeStateStore, TOOL_NODE};
 use quorate_journal::{Disk, HeapHotTier, HotTier, segment_name};
 use quorate_runtime::node::{MARKER_NAMES, OWN_NAMES};
-use quorate_runtime::terminal::complain;
 
 use crate::log::args::{EVERYTHING, refused};
 use crate::log::decode::Fields;

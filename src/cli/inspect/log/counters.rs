@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use serde_json::{Map, Value, json};
 
 use crate::log::render::print_record;
+use quorate_admin::telemetry::counters::{CountersError, describe, show};
 use quorate_base::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::text::escape;
 use quorate_io::memory::hot_tier::told_tier;
 use quorate_io::memory::shared_page::{SHARED_WORDS_FILE, SharedPageError, SharedReader};
-use quorate_runtime::counters::{CountersError, describe, show};
 
 /// Show a node's positions, followers, threads and counters
 ///

@@ -26,9 +26,10 @@ use quorate_base::frame::skip::Resolution;
 use quorate_base::frame::versions::{SERVICE_VERSION_NAME, SETTING_SERVICE_VERSION};
 use quorate_base::text::escape;
 use quorate_base::types::Generation;
+use quorate_edge::api::views::record_json;
 use quorate_journal::segment::reader::Found;
 use quorate_machine::service::{CloseReason, ServiceKind};
-use quorate_runtime::{members_json, record_json};
+use quorate_runtime::members_json;
 
 use crate::log::decoder::Decoder;
 use crate::log::render::{hex, time_text};

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Instant;
 
 use crate::failure::Failure;
-use quorate_runtime::terminal::complain;
+use quorate_admin::terminal::complain;
 
 use crate::log::printer::Printer;
 use crate::log::select::digits;

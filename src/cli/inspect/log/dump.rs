@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use crate::failure::{Outcome, with_output};
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_FAILURE;
 use quorate_io::log_reader::{IgnoredCommands, LogReader};
 use quorate_machine::service::ServiceKind;
-use quorate_runtime::terminal::complain;
 
 use crate::log::args::Source;
 use crate::log::decode::{Commands, fields};

@@ -1,8 +1,8 @@
 //! Marks the commands that never reached the service.
 
+use quorate_admin::terminal::complain;
 use quorate_io::log_reader::{Ignored, IgnoredCommands};
 use quorate_journal::segment::reader::Found;
-use quorate_runtime::terminal::complain;
 use serde_json::Value;
 
 use crate::log::decode::Fields;

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome, with_output};
+use quorate_admin::telemetry::event_sink::loss_json;
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::frame::loss::Loss;
 use quorate_base::text::escape;
 use quorate_base::types::Position;
 use quorate_io::log_reader::{LogReader, SegmentFile};
 use quorate_journal::parse_segment_name;
-use quorate_runtime::events::loss_json;
-use quorate_runtime::terminal::complain;
 
 use crate::log::args::{EVERYTHING, Source, refused};
 use crate::log::loss_reports::{self, promised_in_cut, promised_in_segment};

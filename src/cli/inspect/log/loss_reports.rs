@@ -4,8 +4,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use quorate_admin::telemetry::event_reader::EventReader;
 use quorate_base::frame::loss::Loss;
-use quorate_runtime::EventReader;
 
 /// The `file` of an event about whole segments, which names no single file.
 const WHOLE_SEGMENTS: &str = "quarantine/";

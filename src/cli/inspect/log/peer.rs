@@ -11,20 +11,20 @@ use serde_json::json;
 use zerocopy::FromBytes;
 
 use crate::failure::Failure;
+use quorate_admin::client::AdminClient;
+use quorate_admin::client::AdminError;
+use quorate_admin::members::Members;
+use quorate_admin::protocol::Request;
+use quorate_admin::protocol::response::{FrameSummary, RemoteFrame};
+use quorate_admin::protocol::views::Verbatim;
+use quorate_admin::status::Status;
+use quorate_admin::telemetry::stages::Trace;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::frame::{FRAME_VERSION, FrameHeader, Predecessor};
 use quorate_base::limits::FRAME_HEADER_BYTES;
 use quorate_base::types::{NodeId, Position, Sequence, Term, Timestamp};
 use quorate_io::log_reader::LogReader;
 use quorate_journal::segment::reader::Found;
-use quorate_runtime::AdminError;
-use quorate_runtime::admin::client::AdminClient;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::protocol::response::{FrameSummary, RemoteFrame};
-use quorate_runtime::admin::protocol::views::Verbatim;
-use quorate_runtime::members::Members;
-use quorate_runtime::stages::Trace;
-use quorate_runtime::status::Status;
 
 use crate::log::decode::Commands;
 use crate::log::list::starts;

@@ -9,6 +9,7 @@ use serde_json::Value;
 use zerocopy::FromBytes;
 
 use crate::failure::{Failure, Outcome, with_output};
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::SCHEMA_LEVEL;
@@ -25,7 +26,6 @@ use quorate_journal::state::service_name;
 use quorate_machine::service::ServiceKind;
 use quorate_machine::session::read_schema;
 use quorate_machine::typed::schema::{Schema, Shape};
-use quorate_runtime::terminal::complain;
 
 use crate::log::args::Source;
 

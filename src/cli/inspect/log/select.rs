@@ -3,6 +3,7 @@
 use core::ops::Range;
 use std::sync::Once;
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::order::strict_order_in;
@@ -13,7 +14,6 @@ use quorate_base::limits::COMMAND_PREFIX_BYTES;
 use quorate_base::types::{Position, Sequence, Timestamp};
 use quorate_io::log_reader::LogReader;
 use quorate_journal::segment::reader::Found;
-use quorate_runtime::terminal::complain;
 use zerocopy::FromBytes;
 
 use crate::log::parse::{kind, pattern, range, time};

@@ -9,6 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome, with_output};
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::frame::{Kind, Predecessor};
 use quorate_base::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
@@ -22,7 +23,6 @@ use quorate_journal::segment::header::HeaderError;
 use quorate_journal::segment::sync_marker::Seal;
 use quorate_journal::segment_name;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
-use quorate_runtime::terminal::complain;
 
 use crate::log::args::Source;
 use crate::log::backup;

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use quorate_admin::telemetry::slow_files::SlowRecord;
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate_base::text::counted;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_replica::waits::Cause;
-use quorate_runtime::SlowRecord;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::{Settings, units};
 
 use super::{Recorders, hold_sentence, sentence, to_json};

@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use quorate_admin::client::AdminClient;
+use quorate_admin::operator_file::OperatorFile;
+use quorate_admin::protocol::Request;
+use quorate_admin::protocol::response::Exported;
+use quorate_admin::remote_list;
+use quorate_admin::telemetry::slow_files::{Held, SlowRecord};
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_base::types::{GroupId, Timestamp};
 use quorate_replica::waits::{Cause, SlowBatch};
-use quorate_runtime::admin::client::AdminClient;
-use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::protocol::response::Exported;
-use quorate_runtime::admin::remote_list;
-use quorate_runtime::terminal::complain;
-use quorate_runtime::{Held, SlowRecord};
 
 use crate::failure::Failure;
 use crate::log::render::time_text;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use quorate_admin::upgrade::UpgradeState;
 use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
 use quorate_base::frame::levels::{LEVEL_5, NEWEST_LEVEL};
 use quorate_machine::service::Service;
-use quorate_runtime::UpgradeState;
 use quorate_runtime::node::process::{Running, stored_level};
 use quorate_sdk::config::{Settings, Value};
 use serde::{Deserialize, Serialize};

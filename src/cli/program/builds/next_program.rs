@@ -8,13 +8,13 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use std::{env, fs, io};
 
+use quorate_admin::protocol::response::RestartCheck;
+use quorate_admin::terminal::complain;
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
 use quorate_data::flags::ConfigFlags;
-use quorate_runtime::admin::protocol::response::RestartCheck;
 use quorate_runtime::node::process::{Running, Successor, Task, Verdict};
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use super::candidate::{Candidate, REPLAY_TIMEOUT, execute};

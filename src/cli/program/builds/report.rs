@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
 
+use quorate_admin::status::Build;
+use quorate_admin::terminal::own_version;
 use quorate_runtime::node::process::OwnProcess;
-use quorate_runtime::status::Build;
-use quorate_runtime::terminal::own_version;
 
 use super::file::{checksum, checksum_text, edition, own_checksum};
 use super::store::Builds;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
 use quorate_data::flags::ConfigFlags;
 use quorate_runtime::node::process::OwnProcess;
-use quorate_runtime::terminal::complain;
 
 use super::candidate::{Candidate, execute};
 use super::file::is_running;

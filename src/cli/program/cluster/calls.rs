@@ -8,16 +8,16 @@ use quorate_data::admin::{Admin, NodeFlags};
 use quorate_inspect::codec::Codec;
 use serde_json::{Value, json};
 
+use quorate_admin::calls::{CallAnswer, CallPage, ListedCall};
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::{Hex, Request};
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::limits::EVENTS_DEFAULT;
 use quorate_base::link::calls::PAGE;
 use quorate_base::text::{counted, escape};
 use quorate_io::random::random_u64;
 use quorate_machine::service::{MessageKind, Rejection};
-use quorate_runtime::admin::calls::{CallAnswer, CallPage, ListedCall};
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::{Hex, Request};
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::units;
 
 use crate::failure::{Failure, Outcome};

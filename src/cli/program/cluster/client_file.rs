@@ -5,18 +5,20 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
+use quorate_admin::protocol::Request;
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
 use quorate_data::flags::{ConfigFlags, directory};
 use quorate_data::program::Program;
 use quorate_machine::service::IdentityName;
-use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::node::recovery::stored_members::stored_members;
-use quorate_runtime::terminal::complain;
-use quorate_runtime::{ClientConfig, Trust, read_keys, write_public, write_secret};
+use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::Settings;
 use quorate_sdk::config::inherit::data_addresses;
+use quorate_sdk::security::certificates::Trust;
 use quorate_sdk::security::credential::Credential;
+use quorate_sdk::security::key_file::{read_keys, write_public, write_secret};
 use quorate_transport::auth::keys::{KeyKind, Keyring};
 use serde_json::{Value, json};
 

@@ -7,14 +7,14 @@ use quorate_data::flags::ConfigFlags;
 use quorate_data::program::{Program, is_custom};
 use serde_json::json;
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::text::{escape, spelling};
-use quorate_runtime::read_keys;
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::{
     ConfigErrors, Rule, SERVICES, Settings, reference_json, reference_markdown, settings_json,
     settings_toml,
 };
+use quorate_sdk::security::key_file::read_keys;
 use quorate_sdk::subscription::capacity::Capacity;
 use quorate_transport::auth::keys::Encryption;
 

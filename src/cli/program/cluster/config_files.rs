@@ -5,11 +5,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
+use quorate_admin::operators::OperatorList;
 use quorate_base::text::escape;
+use quorate_edge::guard::GuardKey;
+use quorate_edge::supervisor::check_drivers;
 use quorate_io::disk::archive::ArchiveFolder;
-use quorate_runtime::admin::operators::OperatorList;
-use quorate_runtime::{Credentials, GuardKey, WebCertificate, check_drivers, read_keys};
 use quorate_sdk::config::Settings;
+use quorate_sdk::security::certificates::{Credentials, WebCertificate};
+use quorate_sdk::security::key_file::read_keys;
 use quorate_transport::auth::keys::KeyKind;
 
 use super::delta_control;

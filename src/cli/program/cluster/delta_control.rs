@@ -5,9 +5,9 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::{escape, read_to_string_lossy};
 use quorate_runtime::node::recovery::stored_members::stored_members;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use super::delta_profile::{self, Profile};

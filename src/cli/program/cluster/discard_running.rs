@@ -3,15 +3,15 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::Request;
+use quorate_admin::recovery::SurplusState;
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_data::admin::Admin;
 use quorate_data::confirmation::Confirmation;
 use quorate_data::discard::LONGER_LOG;
 use quorate_data::since_fork;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::recovery::SurplusState;
-use quorate_runtime::terminal::with_stdout;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};

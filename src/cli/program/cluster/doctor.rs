@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_data::flags::ConfigFlags;
-use quorate_runtime::doctor::{DoctorOptions, examine};
-use quorate_runtime::terminal::with_stdout;
+use quorate_monitoring::doctor::{DoctorOptions, examine};
 use quorate_sdk::config::units;
 
 use crate::failure::{Failure, Outcome};

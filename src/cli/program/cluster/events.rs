@@ -4,13 +4,15 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_admin::client::AdminError;
+use quorate_admin::protocol::Request;
+use quorate_admin::telemetry::event_page::EventPage;
+use quorate_admin::telemetry::event_reader::EventReader;
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::admin::{Admin, NodeFlags, Target};
 use quorate_data::follow::{StoredEvent, event_code, follow_events};
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::terminal::complain;
-use quorate_runtime::{AdminError, EventPage, EventReader};
 use quorate_sdk::config::units;
 
 use crate::failure::{Failure, Outcome, with_output};

@@ -4,16 +4,16 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_admin::client::decode;
+use quorate_admin::group::{GroupStatus, MemberRow, Observation};
+use quorate_admin::members::{Member, Members};
+use quorate_admin::protocol::{Refusal, Request, Route};
+use quorate_admin::status::{Build, Role, Status};
+use quorate_admin::terminal::{Screen, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_data::admin::{Admin, Target};
 use quorate_data::unanswered::Unanswered;
-use quorate_runtime::admin::client::decode;
-use quorate_runtime::admin::group::{GroupStatus, MemberRow, Observation};
-use quorate_runtime::admin::protocol::{Refusal, Request, Route};
-use quorate_runtime::members::{Member, Members};
-use quorate_runtime::status::{Build, Role, Status};
-use quorate_runtime::terminal::{Screen, with_stdout};
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};

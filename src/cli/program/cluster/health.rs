@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_admin::client::AdminError;
+use quorate_admin::status::{Health, OutputHistory};
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{counted, escape};
 use quorate_data::admin::{NodeFlags, Target};
-use quorate_runtime::AdminError;
-use quorate_runtime::status::{Health, OutputHistory};
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::units;
 use serde_json::json;
 

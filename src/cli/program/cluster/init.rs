@@ -7,6 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::NODES_MAX;
@@ -18,11 +19,12 @@ use quorate_data::program::is_custom;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::random::random_u64;
 use quorate_journal::backup::read_manifest;
-use quorate_runtime::terminal::{complain, with_stdout};
-use quorate_runtime::{Authority, Endpoint, draw_key, draw_secret};
 use quorate_sdk::config::{
     Bootstrap, BootstrapMember, SERVICES, TransportKind, certificate_name, service, write_members,
 };
+use quorate_sdk::names::Endpoint;
+use quorate_sdk::security::certificates::Authority;
+use quorate_sdk::security::key_file::{draw_key, draw_secret};
 use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
 
 use super::delta_control;

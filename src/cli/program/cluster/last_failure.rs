@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::time::SystemTime;
 
+use quorate_admin::telemetry::event_sink::EventCode;
 use quorate_data::lock::is_locked;
 use quorate_io::disk::host_files::EVENTS_NAME;
 use quorate_io::disk::links;
-use quorate_runtime::events::EventCode;
 use quorate_runtime::node::process::announce_failure;
 use quorate_sdk::config::Settings;
 use serde_json::Value;

@@ -5,13 +5,13 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::text::{escape, read_to_string_lossy};
-use quorate_runtime::Endpoint;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::{
     ConfigErrors, MemberLine, MemberLineError, OtherColumn, line_error, read_member_list,
 };
+use quorate_sdk::names::Endpoint;
 
 /// Largest member list, in bytes.
 const FILE_BYTES_MAX: usize = 1 << 20;

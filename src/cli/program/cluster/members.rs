@@ -7,20 +7,20 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use quorate_admin::deadline::Deadline;
+use quorate_admin::members::{Member, Members};
+use quorate_admin::protocol::views::{Accepted, Verbatim};
+use quorate_admin::protocol::{self, MemberAction, Request, Route};
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::{SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_data::admin::{Admin, NodeFlags};
-use quorate_runtime::Endpoint;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::views::{Accepted, Verbatim};
-use quorate_runtime::admin::protocol::{self, MemberAction, Request, Route};
-use quorate_runtime::members::{Member, Members};
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::inherit::underived_keys;
 use quorate_sdk::config::{ConfigBuilder, joining_file, priority, units};
+use quorate_sdk::names::Endpoint;
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome};

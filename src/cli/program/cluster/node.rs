@@ -12,17 +12,17 @@ use quorate_data::signals::stop_on_signals;
 use serde_json::json;
 use signal_hook::consts::SIGHUP;
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate_base::types::NodeId;
 use quorate_io::memory::bus_error::exit_on_mapping_fault;
 use quorate_machine::service::{Service, ServiceKind};
-use quorate_runtime::ClientConfig;
 use quorate_runtime::messages::Messenger;
 use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::node::start::restart_loop::Launcher;
 use quorate_runtime::node::threads::placement::Placement;
-use quorate_runtime::terminal::complain;
 use quorate_runtime::{Ended, Node, NodeOptions, erased};
+use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::Settings;
 
 use super::systemd::Notifier;

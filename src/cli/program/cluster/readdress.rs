@@ -4,13 +4,13 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::counted;
 use quorate_data::flags::ConfigFlags;
 use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_runtime::node::readdress;
-use quorate_runtime::terminal::with_stdout;
 use quorate_sdk::config::{ConfigBuilder, Origin, Settings};
 
 use super::member_file::{self, MemberFileError};

@@ -3,6 +3,11 @@
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 
+use quorate_admin::protocol::response::OfferedPlan;
+use quorate_admin::protocol::views::Accepted;
+use quorate_admin::protocol::{Request, Route};
+use quorate_admin::recovery::{Plan, PlanRequest, PlannedMember, silent_majority, time_text};
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
@@ -15,14 +20,7 @@ use quorate_data::{accept_loss, discard};
 use quorate_io::net::peer::Peer;
 use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
-use quorate_runtime::admin::protocol::response::OfferedPlan;
-use quorate_runtime::admin::protocol::views::Accepted;
-use quorate_runtime::admin::protocol::{Request, Route};
-use quorate_runtime::admin::recovery::{
-    Plan, PlanRequest, PlannedMember, silent_majority, time_text,
-};
 use quorate_runtime::node::survivor::{ForcedRecoveryError, Survey};
-use quorate_runtime::terminal::with_stdout;
 use quorate_sdk::config::{Settings, units};
 use serde_json::json;
 

@@ -3,15 +3,15 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_admin::client::AdminError;
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::Request;
+use quorate_admin::protocol::response::OfferedPlan;
+use quorate_admin::protocol::views::{Accepted, Awaited};
+use quorate_admin::recovery::Progress;
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
-use quorate_runtime::AdminError;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::protocol::response::OfferedPlan;
-use quorate_runtime::admin::protocol::views::{Accepted, Awaited};
-use quorate_runtime::admin::recovery::Progress;
-use quorate_runtime::terminal::complain;
 
 use crate::failure::Failure;
 

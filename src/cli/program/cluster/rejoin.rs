@@ -5,6 +5,9 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_admin::protocol::Request;
+use quorate_admin::recovery::SurplusState;
+use quorate_admin::terminal::complain;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_data::admin::NodeFlags;
 use quorate_data::confirmation::Confirmation;
@@ -17,11 +20,8 @@ use quorate_data::since_fork;
 use quorate_data::stopped_node::plan_rejoin;
 use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::recovery::SurplusState;
 use quorate_runtime::node::recovery::peers::Peers;
 use quorate_runtime::node::survivor::ForcedRecoveryError;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::{Settings, units};
 use serde_json::json;
 

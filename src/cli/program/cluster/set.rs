@@ -3,15 +3,15 @@
 use std::io::Write;
 use std::time::Duration;
 
+use quorate_admin::protocol::views::SettingsStatus;
+use quorate_admin::protocol::{Request, Route, Setting};
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::names::ExpiredNames;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
 use quorate_data::admin::NodeFlags;
-use quorate_runtime::admin::protocol::views::SettingsStatus;
-use quorate_runtime::admin::protocol::{Request, Route, Setting};
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::units;
 use serde_json::json;
 

@@ -4,19 +4,19 @@ use std::io::{self, Write};
 use std::thread::sleep;
 use std::time::Duration;
 
+use quorate_admin::calls::HOLD_NOTICE;
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::Request;
+use quorate_admin::protocol::response::OfferedPlan;
+use quorate_admin::recovery::{Plan, PlanRequest, majority_warning};
+use quorate_admin::sites::{Site, SiteList};
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_data::admin::{Admin, NodeFlags};
 use quorate_data::confirmation::ask_operator;
-use quorate_runtime::admin::calls::HOLD_NOTICE;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::protocol::response::OfferedPlan;
-use quorate_runtime::admin::recovery::{Plan, PlanRequest, majority_warning};
-use quorate_runtime::admin::sites::{Site, SiteList};
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::units;
 use serde_json::{Value, json};
 

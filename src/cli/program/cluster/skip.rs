@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::response::Resolving;
+use quorate_admin::protocol::{Refusal, Reply, Request, Route};
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_data::admin::{Admin, NodeFlags};
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::response::Resolving;
-use quorate_runtime::admin::protocol::{Refusal, Reply, Request, Route};
 use quorate_runtime::node::{PauseError, pause_before};
-use quorate_runtime::terminal::with_stdout;
 use quorate_sdk::config::units;
 
 use crate::failure::{Failure, Outcome};

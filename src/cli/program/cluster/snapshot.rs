@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_admin::terminal::complain;
 use quorate_data::admin::NodeFlags;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::units;
 use serde_json::json;
 

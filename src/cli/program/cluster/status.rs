@@ -3,18 +3,18 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use quorate_admin::client::decode;
+use quorate_admin::protocol::views::SettingsStatus;
+use quorate_admin::protocol::{Request, Route};
+use quorate_admin::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
+use quorate_admin::telemetry::counters::{CountersError, show};
+use quorate_admin::terminal::with_stdout;
+use quorate_admin::upgrade::UpgradeState;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::counted;
 use quorate_base::text::escape;
 use quorate_data::admin::{NodeFlags, Target};
 use quorate_data::unanswered::Unanswered;
-use quorate_runtime::UpgradeState;
-use quorate_runtime::admin::client::decode;
-use quorate_runtime::admin::protocol::views::SettingsStatus;
-use quorate_runtime::admin::protocol::{Request, Route};
-use quorate_runtime::counters::{CountersError, show};
-use quorate_runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
-use quorate_runtime::terminal::with_stdout;
 use serde::Serialize;
 use serde_json::{Map, Value};
 

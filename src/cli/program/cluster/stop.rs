@@ -3,14 +3,14 @@
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::members::{LocatedMember, Members};
+use quorate_admin::protocol::views::{Accepted, StopStatus};
+use quorate_admin::protocol::{Request, Route};
+use quorate_admin::status::{GroupEnd, GroupStop, Role, Status};
+use quorate_admin::terminal::complain;
 use quorate_data::admin::{Admin, NodeFlags};
 use quorate_data::lock::is_locked;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::members::{LocatedMember, Members};
-use quorate_runtime::admin::protocol::views::{Accepted, StopStatus};
-use quorate_runtime::admin::protocol::{Request, Route};
-use quorate_runtime::status::{GroupEnd, GroupStop, Role, Status};
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::units;
 use serde_json::json;
 

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread;
 use std::time::Duration;
 
+use quorate_admin::telemetry::liveness::{STALL_NS, core_problem};
+use quorate_admin::terminal::complain;
 use quorate_base::link::{CoreRole, Shared, SharedWords};
 use quorate_io::clock::SystemClock;
 use quorate_runtime::Node;
-use quorate_runtime::liveness::{STALL_NS, core_problem};
-use quorate_runtime::terminal::complain;
 use sd_notify::NotifyState;
 
 const TICK: Duration = Duration::from_millis(250);

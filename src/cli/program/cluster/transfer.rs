@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::members::Members;
+use quorate_admin::protocol::Request;
+use quorate_admin::status::Role;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::admin::{Admin, NodeFlags};
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::members::Members;
-use quorate_runtime::status::Role;
 use quorate_sdk::config::units;
 use serde_json::json;
 

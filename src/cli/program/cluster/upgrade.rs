@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::session_names::{CHOOSE_EXPIRY, INHERITED_FORGET};
+use quorate_admin::terminal::{complain, with_stdout};
+use quorate_admin::upgrade::{UpgradeState, UpgradeStatus};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::levels::Capability;
 use quorate_base::text::{counted, escape};
 use quorate_data::admin::{Admin, NodeFlags};
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::session_names::{CHOOSE_EXPIRY, INHERITED_FORGET};
-use quorate_runtime::terminal::{complain, with_stdout};
-use quorate_runtime::{UpgradeState, UpgradeStatus};
 use quorate_sdk::config::units;
 use serde_json::json;
 

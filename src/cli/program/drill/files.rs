@@ -8,10 +8,11 @@ use quorate_base::types::{GroupId, NodeId};
 use quorate_data::free_ports::{free_doors, free_ports};
 use quorate_inspect::bench::drive::{drill_id, drill_name};
 use quorate_io::random::random_u64;
-use quorate_runtime::{ClientConfig, read_keys};
+use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::{
     Bootstrap, BootstrapMember, Settings, TransportKind, Value, certificate_name,
 };
+use quorate_sdk::security::key_file::read_keys;
 use quorate_transport::auth::keys::KeyKind;
 
 use super::directory::MARKER_NAME;

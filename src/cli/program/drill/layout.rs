@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::members::{ListedMember, MemberList, Solo};
 use quorate_base::types::NodeId;
 use quorate_data::stopped_node::logged_members;
@@ -10,7 +11,6 @@ use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::Disk;
 use quorate_journal::backup::Manifest;
 use quorate_journal::recovery::RecoverySettings;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::{MemberSettings, Settings};
 
 use crate::failure::Failure;

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
+use quorate_admin::status::{Status, VoterStatus};
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
-use quorate_runtime::status::{Status, VoterStatus};
 
 use super::directory::Membership;
 use super::files::Node;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use quorate_data::program;
 use serde_json::{Value, json};
 
+use quorate_admin::status::{Role, Status, VoterStatus};
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_base::types::{GroupId, NodeId};
-use quorate_runtime::status::{Role, Status, VoterStatus};
-use quorate_runtime::terminal::with_stdout;
 
 use super::files::{CLIENT_FILE, Node, file_name};
 use super::start::Replayed;

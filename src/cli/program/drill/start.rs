@@ -11,6 +11,8 @@ use quorate_data::flags::{ConfigFlags, SetFlags};
 use quorate_data::program::Program;
 use serde::Deserialize;
 
+use quorate_admin::status::Status;
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_FAILURE;
 use quorate_base::limits::{COMMAND_BYTES_MAX, NODES_MAX, WINDOW_BYTES_DEFAULT};
 use quorate_base::text::escape;
@@ -19,8 +21,6 @@ use quorate_io::memory::hot_tier::list_segments;
 use quorate_journal::backup::{Manifest, read_manifest};
 use quorate_journal::state::service_name;
 use quorate_machine::service::Service;
-use quorate_runtime::status::Status;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::{Settings, VARIABLE_PREFIX, units};
 
 use super::directory::{self, Membership};

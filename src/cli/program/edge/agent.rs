@@ -12,7 +12,9 @@ use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_data::signals::stop_on_signals;
-use quorate_runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_https, run_plain_edge};
+use quorate_edge::agent::{EdgeOptions, LogKeeping, run_plain_edge};
+use quorate_monitoring::http::edge::run_edge_with_https;
+use quorate_sdk::names::Endpoint;
 
 use crate::builds::OWN_PROGRAM;
 use crate::cluster::node::end_with;

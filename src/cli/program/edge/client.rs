@@ -5,12 +5,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
+use quorate_edge::api::client::LocationClient;
+use quorate_edge::api::client_credentials::{ClientOptions, make_client_with_nodes};
+use quorate_edge::api::requests::ClientEnd;
 use quorate_handoff::Claim;
-use quorate_runtime::terminal::{complain, with_stdout};
-use quorate_runtime::{ClientEnd, ClientOptions, Endpoint, LocationClient, make_client_with_nodes};
+use quorate_sdk::names::Endpoint;
 
 use super::agent::{node, parse_id};
 use super::location::{ModuleFields, set_of};

@@ -7,20 +7,19 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
+use quorate_admin::protocol::edges::ReportedCode;
+use quorate_admin::protocol::views::{RecordAnswer, RecordKeys, read_or_default};
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{escape, read_to_string};
 use quorate_data::admin::NodeFlags;
 use quorate_data::unanswered::Unanswered;
-use quorate_handoff::RESTORE_WAIT_NS;
-use quorate_runtime::admin::protocol::edges::ReportedCode;
-use quorate_runtime::admin::protocol::views::{RecordAnswer, RecordKeys, read_or_default};
-use quorate_runtime::location_views::{
+use quorate_edge::api::admin::{LocationCaller, LocationError, location_order};
+use quorate_edge::api::format::{charge_text, write_incidents, write_locations};
+use quorate_edge::api::views::{
     Clients, EdgeStatus, Incidents, Window, parse_module_settings, view,
 };
-use quorate_runtime::terminal::complain;
-use quorate_runtime::{
-    LocationCaller, LocationError, charge_text, location_order, write_incidents, write_locations,
-};
+use quorate_handoff::RESTORE_WAIT_NS;
 use quorate_sdk::config::units;
 use serde_json::{Map, Value, json};
 

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use quorate_edge::api::views as location_views;
 use quorate_handoff::Window;
-use quorate_runtime::location_views;
 use serde::Serialize;
 
 const COUNT: usize = 5;

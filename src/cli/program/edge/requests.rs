@@ -6,18 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Subcommand;
+use quorate_admin::protocol::edges::Edge;
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_data::signals::stop_on_signals;
-use quorate_handoff::Act;
-use quorate_runtime::admin::protocol::edges::Edge;
-use quorate_runtime::location_views::{
+use quorate_edge::api::admin::{LocationCaller, LocationError, location_order};
+use quorate_edge::api::requests::{ClientEnd, LocationRequest, RequestEnd};
+use quorate_edge::api::views::{
     Module, ModuleReport, ModuleStatus, ProcessStatus, Stored, System, view,
 };
-use quorate_runtime::terminal::{complain, with_stdout};
-use quorate_runtime::{
-    ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd, location_order,
-};
+use quorate_handoff::Act;
 use quorate_sdk::config::units;
 use serde_json::{Map, Value, json};
 

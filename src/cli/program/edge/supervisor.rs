@@ -4,7 +4,7 @@ use crate::failure::{Failure, Outcome};
 use std::path::PathBuf;
 
 use quorate_base::error::EXIT_DONE;
-use quorate_runtime::{SupervisorOptions, run_crew};
+use quorate_edge::supervisor::{SupervisorOptions, run_crew};
 
 /// Supervise module processes for a node or an edge (internal)
 #[derive(clap::Args)]

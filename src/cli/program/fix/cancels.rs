@@ -1,7 +1,7 @@
 //! Explains the result of `fix cancel` or `fix kill` at a dialled counterparty.
 
+use quorate_admin::fix_sessions::{Cancels, FixSession};
 use quorate_base::text::escape;
-use quorate_runtime::admin::fix_sessions::{Cancels, FixSession};
 
 /// Whether it is worth waiting for the counterparty's further answers.
 pub(super) fn may_still_succeed(session: &FixSession) -> bool {

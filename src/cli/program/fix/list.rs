@@ -3,12 +3,12 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::fix_sessions::{FixPage, FixSession};
+use quorate_admin::protocol::Request;
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::fix_sessions::{FixPage, FixSession};
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::terminal::complain;
 use serde_json::json;
 
 use super::Args;

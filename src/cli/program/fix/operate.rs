@@ -6,16 +6,16 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
+use quorate_admin::protocol::views::Accepted;
+use quorate_admin::protocol::{Hex, Refusal, Request, Route};
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
 use quorate_io::random::random_u64;
 use quorate_machine::service::fix_acceptor::{Action, Ending, Ticket};
 use quorate_machine::service::{IdentityName, Rejection};
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
-use quorate_runtime::admin::protocol::views::Accepted;
-use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
-use quorate_runtime::terminal::complain;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

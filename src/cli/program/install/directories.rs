@@ -4,11 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_data::layout::STATE_DIR;
 use quorate_io::disk::links;
 use quorate_io::net::peer::user_number;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::ConfigBuilder;
 
 use super::host::{Access, Host};

@@ -68,7 +68,7 @@ impl GatewayFiles {
             ));
         }
         #[cfg(feature = "fix")]
-        quorate_runtime::fix::GatewayConfig::load(dir.join(FILE_NAME)).map_err(Failure::usage)?;
+        quorate_fix_gateway::GatewayConfig::load(dir.join(FILE_NAME)).map_err(Failure::usage)?;
         let mut files = read_tree(dir)?;
         check_paths(dir, &files, Path::new(FILE_NAME))?;
         files.sort_by_key(|(name, _)| (name == Path::new(FILE_NAME), name.clone()));

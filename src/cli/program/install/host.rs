@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_io::disk::links;
 use quorate_io::net::peer::{Peer, group_number, user_number};
-use quorate_runtime::terminal::complain;
 
 use super::node::{Node, is_same_file};
 use crate::failure::{Failure, print_line};

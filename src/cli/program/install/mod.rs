@@ -19,12 +19,12 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::flags::directory;
 use quorate_data::layout::{CONFIG_DIR, staged_mark};
 use quorate_data::program::{self, Program};
-use quorate_runtime::terminal::complain;
 
 use self::gateway::GatewayFiles;
 use self::host::{Access, Host};

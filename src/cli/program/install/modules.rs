@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_runtime::DriverPaths;
-use quorate_runtime::terminal::complain;
+use quorate_edge::supervisor::DriverPaths;
 
 use super::directories::{self, FILES_KEY};
 use crate::failure::Failure;

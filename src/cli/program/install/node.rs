@@ -6,6 +6,8 @@ use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use quorate_admin::operators::OperatorList;
+use quorate_admin::terminal::complain;
 use quorate_base::text::{escape, read_to_string};
 use quorate_data::layout;
 use quorate_data::planted;
@@ -14,9 +16,7 @@ use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::state::service_name;
 use quorate_machine::service::ServiceKind;
-use quorate_runtime::admin::operators::OperatorList;
 use quorate_runtime::node::check_service;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::systemd::SystemdSettings;
 use quorate_sdk::config::{ConfigBuilder, Settings, Value};
 

@@ -6,11 +6,11 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::layout;
 use quorate_data::program::Program;
-use quorate_runtime::terminal::complain;
 
 use super::host::{Access, Host};
 use super::node::{self, Node};

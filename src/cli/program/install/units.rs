@@ -7,10 +7,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_data::layout::{self, ALWAYS_FOLLOWER, UNIT_DIR, drop_in};
 use quorate_data::program::{self, is_custom};
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::systemd::BackupSchedule;
 
 use super::directories::{self, Need};

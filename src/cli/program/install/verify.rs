@@ -8,12 +8,12 @@ use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_data::build_check::{self, Unproven};
 use quorate_data::program::Program;
 use quorate_io::net::peer::Peer;
 use quorate_io::process::become_user;
-use quorate_runtime::terminal::complain;
 
 use super::node::Node;
 use super::old_data;

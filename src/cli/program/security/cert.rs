@@ -5,18 +5,18 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use quorate_admin::protocol::Request;
+use quorate_admin::protocol::views::{RecordKeys, read_or_default};
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::text::escape;
 use quorate_base::types::GroupId;
 use quorate_data::admin::{NodeFlags, Target};
 use quorate_data::flags::ConfigFlags;
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::protocol::views::{RecordKeys, read_or_default};
-use quorate_runtime::{
-    Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_public,
-    write_secret,
-};
+use quorate_edge::api::admin::location_order;
+use quorate_edge::guard::GuardKey;
 use quorate_sdk::config::Settings;
+use quorate_sdk::security::certificates::{Authority, Trust, trusted, write_certificates};
+use quorate_sdk::security::key_file::{write_public, write_secret};
 use serde_json::Map;
 
 use crate::failure::{Failure, Outcome, print_line};

@@ -5,21 +5,21 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::response::{
+    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
+};
+use quorate_admin::protocol::views::{Accepted, CounterStatus, Verbatim};
+use quorate_admin::protocol::{Hex, Owner, Refusal, Request, Route};
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::levels::IDENTITIES_LEVEL;
 use quorate_base::text::escape;
 use quorate_data::admin::{Admin, NodeFlags};
 use quorate_data::flags::directory;
 use quorate_machine::service::IdentityName;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::response::{
-    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
-};
-use quorate_runtime::admin::protocol::views::{Accepted, CounterStatus, Verbatim};
-use quorate_runtime::admin::protocol::{Hex, Owner, Refusal, Request, Route};
-use quorate_runtime::terminal::with_stdout;
-use quorate_runtime::write_secret;
 use quorate_sdk::config::units;
+use quorate_sdk::security::key_file::write_secret;
 use serde_json::json;
 
 use super::names::advice::{check_hold, print_next_steps};

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use quorate_admin::client::decode;
+use quorate_admin::protocol::response::KeysInUse;
+use quorate_admin::protocol::{Request, Route};
+use quorate_admin::terminal::complain;
 use quorate_data::admin::{NodeFlags, Target};
 use quorate_data::flags::ConfigFlags;
 use quorate_data::unanswered::Unanswered;
-use quorate_runtime::admin::client::decode;
-use quorate_runtime::admin::protocol::response::KeysInUse;
-use quorate_runtime::admin::protocol::{Request, Route};
-use quorate_runtime::terminal::complain;
-use quorate_runtime::{draw_key, draw_secret, read_keys, write_keys};
 use quorate_sdk::config::Settings;
+use quorate_sdk::security::key_file::{draw_key, draw_secret, read_keys, write_keys};
 use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
 use serde_json::json;
 

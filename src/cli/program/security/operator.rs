@@ -6,23 +6,24 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_admin::authorization::Role;
+use quorate_admin::operator_file::OperatorFile;
+use quorate_admin::operators::{
+    LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash,
+};
+use quorate_admin::protocol::{Refusal, Request, Route};
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
 use quorate_data::flags::{ConfigFlags, directory};
 use quorate_io::disk::ownership::Owner;
 use quorate_machine::service::IdentityName;
-use quorate_runtime::admin::authorization::Role;
-use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::admin::operators::{
-    LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash,
-};
-use quorate_runtime::admin::protocol::{Refusal, Request, Route};
 use quorate_runtime::node::recovery::stored_members::stored_members;
-use quorate_runtime::terminal::with_stdout;
-use quorate_runtime::{Trust, draw_secret, write_secret};
 use quorate_sdk::config::Settings;
+use quorate_sdk::security::certificates::Trust;
 use quorate_sdk::security::key_file::behind_links;
+use quorate_sdk::security::key_file::{draw_secret, write_secret};
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome, print_line};

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
 use super::stats::Refused;
+use quorate_admin::catch_up_rate::Pace;
 use quorate_base::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::catch_up::wire::{
@@ -13,7 +14,6 @@ use quorate_control::catch_up::wire::{
     LANE_REQUEST_BYTES_MAX, ReadingEnd, decode, encode,
 };
 use quorate_control::catch_up::{RETRANSMISSION_NS, RangeRequest, SnapshotRequest};
-use quorate_ops::catch_up_rate::Pace;
 use quorate_sdk::environment::catch_up::CatchUpStream;
 use quorate_sdk::environment::tls::{TlsFault, is_tls};
 

@@ -13,12 +13,12 @@ use std::time::Duration;
 use self::transport::{Passed, TlsFailure, TransferCommand, TransferLink};
 use super::maintenance::scrub::RepairHandler;
 use crate::node::answer::answer;
+use quorate_admin::forward::Forwarded;
+use quorate_admin::status::{CatchUp, Transfer};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::catch_up::{CatchUpInput, CatchUpMachine, Progress};
-use quorate_ops::admin::forward::Forwarded;
-use quorate_ops::admin::status::{CatchUp, Transfer};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::security::certificates::Credentials;
 
 /// How long a command that must not be dropped waits for room in the queue.

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::node::answer::answer;
+use quorate_admin::status::CatchUp;
 use quorate_base::types::Position;
 use quorate_control::catch_up::wire::CatchUpError;
-use quorate_ops::admin::status::CatchUp;
 use quorate_sdk::environment::tls::TlsFault;
 
 macro_rules! refused {

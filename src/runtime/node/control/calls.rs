@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use quorate_admin::calls::{CallAnswer, CallPage};
+use quorate_admin::protocol::{Answer, Hex, Refusal, Response};
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::held_calls::Decision;
 use quorate_base::limits::CALL_RESULT_BYTES_MAX;
 use quorate_base::link::calls::{CallAction, CallChannels, CallRequest};
 use quorate_base::link::{EventSender, Wake};
-use quorate_ops::admin::calls::{CallAnswer, CallPage};
-use quorate_ops::admin::protocol::{Answer, Hex, Refusal, Response};
 
 const REPORTS_KEPT: usize = 32;
 

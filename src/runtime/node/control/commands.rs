@@ -14,14 +14,15 @@ use super::security::operators::COMPARE_PREFIX;
 use super::security::rotation::{OFFER_PREFIX, REQUEST_PREFIX};
 use super::storage::disk_health;
 use super::thread::ControlThread;
-use quorate_ops::admin::authorization::{Condition, Role, short_name};
-use quorate_ops::admin::protocol::codec::{self, Forward};
-use quorate_ops::admin::protocol::response::{Transferring, audit_outcome};
-use quorate_ops::admin::protocol::{Answer, Form, Hex, Refusal, Request, Response, Route, Scope};
-use quorate_ops::admin::recovery::PlanRequest;
+use quorate_admin::authorization::{Condition, Role, short_name};
+use quorate_admin::protocol::codec::{self, Forward};
+use quorate_admin::protocol::response::{Transferring, audit_outcome};
+use quorate_admin::protocol::{Answer, Form, Hex, Refusal, Request, Response, Route, Scope};
+use quorate_admin::recovery::PlanRequest;
 
 use crate::node::catch_up::transport::{Passed, TransferCommand};
 use crate::node::process::{FAILURE_PREFIX, Running, Task};
+use quorate_admin::telemetry::stages;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
 use quorate_base::frame::held_calls::Decision;
@@ -33,7 +34,6 @@ use quorate_base::link::{Layout, Purpose, SharedWords};
 use quorate_base::types::{Chain, Nanos, NodeId, Position, Sequence};
 use quorate_control::catch_up::{CatchUpRequest, RangeRequest};
 use quorate_control::election::CoreStatus;
-use quorate_ops::telemetry::stages;
 use quorate_replica::clients::names::NameFilter;
 use quorate_sdk::security::directory::Contents;
 
@@ -47,7 +47,7 @@ impl ControlThread {
     #[cfg(feature = "http")]
     pub(super) fn serve_http(&mut self, now: Nanos) {
         use quorate_base::frame::locations::RecordKind;
-        use quorate_ops::http::bridge::{Job, Sample};
+        use quorate_monitoring::http::bridge::{Job, Sample};
         match self
             .admin
             .http

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_base::link::{ControlLink, ControlToCore, Wake};
 use quorate_control::controller::Controller;
-use quorate_ops::edge::leader::CorePort;
+use quorate_edge::leader::CorePort;
 
 /// The core empties its mailbox every duty cycle, so one that stays full this long means that the core has ended.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);

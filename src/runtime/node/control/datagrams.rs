@@ -11,7 +11,7 @@ use quorate_control::controller::Admission;
 use quorate_control::datagram::Datagram;
 use quorate_control::message::ControlDatagram;
 use quorate_control::program_message;
-use quorate_ops::doctor::NodeState;
+use quorate_monitoring::doctor::NodeState;
 use quorate_sdk::environment::ControlNetwork;
 
 impl ControlThread {

@@ -27,6 +27,9 @@ use super::thread::ControlThread;
 use crate::erased::AnyControl;
 use crate::node::recovery::restored_point;
 use crate::node::threads::cycle_timer::Cycles;
+use quorate_admin::protocol::Request;
+use quorate_admin::protocol::response::audit_outcome;
+use quorate_admin::vitals::Phase;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::link::{ControlToCore, CoreToControl, ThreadOf};
@@ -38,9 +41,6 @@ use quorate_io::clock::SystemClock;
 use quorate_io::process::cpu::Refused;
 use quorate_io::wake::Waker;
 use quorate_journal::state::node_state::CleanMark;
-use quorate_ops::admin::protocol::Request;
-use quorate_ops::admin::protocol::response::audit_outcome;
-use quorate_ops::admin::vitals::Phase;
 use quorate_sdk::environment::ControlNetwork;
 
 /// Longest sleep, ns. The clock is anchored and the stop flag is checked at least this often.

@@ -4,6 +4,8 @@ use std::sync::atomic::Ordering;
 
 use super::fix_sessions::FixHandler;
 use super::thread::ControlThread;
+use quorate_admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
+use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_base::frame::levels::{Capability, LEVEL_5};
 use quorate_base::link::ControlToCore;
 use quorate_base::text::escape;
@@ -14,8 +16,6 @@ use quorate_machine::service::IdentityName;
 use quorate_machine::service::fix_acceptor::{
     Action, Operation, Row, SEQUENCE_NUMBER_MAX, Ticket, Who,
 };
-use quorate_ops::admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 
 /// Sessions in one answer to `fix list`.
 const PAGE: usize = 256;

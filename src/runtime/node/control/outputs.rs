@@ -8,6 +8,7 @@ use zerocopy::IntoBytes;
 use super::thread::ControlThread;
 use crate::erased::AnyControl;
 use crate::node::catch_up::transport::TransferCommand;
+use quorate_admin::status::Fork;
 use quorate_base::generations::{Discarded, Superseded};
 use quorate_base::types::{Durable, Nanos, Position};
 use quorate_control::controller::Input;
@@ -15,7 +16,6 @@ use quorate_control::event::Event;
 use quorate_control::output::{Output, Record, Report, Stop};
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_journal::state::history_notes::{store_discarded, store_wait};
-use quorate_ops::admin::status::Fork;
 use quorate_sdk::environment::ControlNetwork;
 
 impl ControlThread {

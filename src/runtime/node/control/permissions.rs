@@ -4,10 +4,10 @@ use core::cell::RefCell;
 
 use super::cluster::settings::requested_durability;
 use super::thread::ControlThread;
+use quorate_admin::authorization::{Condition, Permission, Role, is_on};
+use quorate_admin::protocol::Request;
 use quorate_base::link::{Durability, DurabilityLevel};
 use quorate_io::net::peer::Peer;
-use quorate_ops::admin::authorization::{Condition, Permission, Role, is_on};
-use quorate_ops::admin::protocol::Request;
 
 /// The strictest durability policy. A change to it never lowers the durability.
 const STRICTEST: Durability =
@@ -20,7 +20,7 @@ pub(super) enum Sender<'a> {
     User(&'a Peer),
     /// An operator whom the HTTP server has authenticated.
     #[cfg(feature = "http")]
-    Operator(&'a quorate_ops::http::bridge::Caller),
+    Operator(&'a quorate_monitoring::http::bridge::Caller),
 }
 
 impl Sender<'_> {

@@ -2,14 +2,14 @@
 
 use super::security::rotation::removed;
 use super::thread::ControlThread;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
-use quorate_base::types::{Nanos, NodeId};
-use quorate_ops::admin::protocol::codec::Forward;
-use quorate_ops::admin::protocol::response::Exported;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::admin::rotation::{
+use quorate_admin::protocol::codec::Forward;
+use quorate_admin::protocol::response::Exported;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::rotation::{
     EdgeWithoutAuthority, MemberKeys, Named, OldKeySession, OldKeyUsers,
 };
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
+use quorate_base::types::{Nanos, NodeId};
 use quorate_replica::clients::key_census::{Census, NAMED_MAX};
 use quorate_sdk::security::certificates::renewal::Holdings;
 use quorate_sdk::security::key_file::draw_secret;

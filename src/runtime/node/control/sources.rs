@@ -10,9 +10,9 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
 use crate::erased::AnyControl;
+use quorate_admin::socket::{AdminSocket, FIRST_TOKEN};
 use quorate_base::link::Wake;
 use quorate_io::net::peer::Peer;
-use quorate_ops::admin::socket::{AdminSocket, FIRST_TOKEN};
 use quorate_sdk::environment::ControlNetwork;
 use quorate_sdk::environment::error::SourceError;
 

@@ -7,6 +7,13 @@ use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
 use crate::node::answer::answer;
+use quorate_admin::forks;
+use quorate_admin::status::{
+    Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
+    VoterStatus,
+};
+use quorate_admin::telemetry::counters;
+use quorate_admin::telemetry::event_sink::EventCode;
 use quorate_assembly::staleness::staleness;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::generations::Superseded;
@@ -17,13 +24,6 @@ use quorate_control::event::Event;
 use quorate_control::message;
 use quorate_control::monitor::histories::Apart;
 use quorate_io::process::resident_bytes;
-use quorate_ops::admin::forks;
-use quorate_ops::admin::status::{
-    Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
-    VoterStatus,
-};
-use quorate_ops::telemetry::counters;
-use quorate_ops::telemetry::event_sink::EventCode;
 use quorate_sdk::line_writer::LineWriter;
 use quorate_subscription::currency::Verdict;
 

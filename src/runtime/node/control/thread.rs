@@ -16,12 +16,12 @@ use super::subscribers::SubscriberHandler;
 use crate::messages::MessagePort;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::threads::panic_guard::PanicGuard;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::Shared;
 use quorate_base::types::GroupId;
 use quorate_control::controller::Controller;
+use quorate_edge::leader::LocationHandler;
 use quorate_io::wake::Waker;
-use quorate_ops::edge::leader::LocationHandler;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// Everything that the control thread owns.
 pub(crate) struct ControlThread {

@@ -4,12 +4,12 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::Shared;
 use quorate_base::types::{Nanos, Position};
 use quorate_control::monitor::backlog::{BacklogPolicy, ReplayProgress};
 use quorate_io::clock::SystemClock;
 use quorate_io::process::background;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// A log that grows by this many bytes within [`SAMPLE_NS`] keeps the CPUs too busy for a thread that yields.
 const FAST_LOG_BYTES: u64 = 1024 * 1024;

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::node::recovery::divergence;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::types::Sequence;
 use quorate_control::event::Event;
 use quorate_journal::Disk;
 use quorate_machine::service::Service;
 use quorate_machine::session::Checkpoint;
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
 use quorate_replica::snapshotter::Snapshotter;
 

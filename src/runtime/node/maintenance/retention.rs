@@ -7,6 +7,8 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::node::answer::answer;
 use crate::node::threads::checked_time::CheckedTime;
+use quorate_admin::status::{MemberProgress, PinnedBy, Retention};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_control::message::Envelope;
 use quorate_control::monitor::peer_progress::PeerProgress;
@@ -15,8 +17,6 @@ use quorate_journal::Disk;
 use quorate_journal::segment::retention::Pin;
 use quorate_journal::snapshot::{SnapshotReader, snapshots};
 use quorate_machine::session::read_schema;
-use quorate_ops::admin::status::{MemberProgress, PinnedBy, Retention};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::retainer::{
     Archive, Paced, Released, Retainer, RetentionEvent, RetentionView,
 };

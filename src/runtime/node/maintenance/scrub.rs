@@ -9,6 +9,8 @@ use super::truncation_report::{TruncationCounter, TruncationReporter, losses};
 use crate::node::answer::answer;
 use crate::node::catch_up::transport::TransferCommand;
 use crate::node::start::settings::{repair_worker, repairs_machine};
+use quorate_admin::status::{Scrub, ScrubRound};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::{RepairCommand, RepairReport, Shared, Wake};
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_control::catch_up::{CatchUpInput, CatchUpRequest};
@@ -17,8 +19,6 @@ use quorate_journal::Disk;
 use quorate_journal::recovery::RecoveryReport;
 use quorate_journal::repair::scrub::{Flaw, Round, ScrubEvent, Wrong};
 use quorate_journal::repair::worker::RepairWorker;
-use quorate_ops::admin::status::{Scrub, ScrubRound};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 
 /// The capacity of each channel. It is ample, because only one repair request is open at a time.

@@ -4,6 +4,7 @@ use std::io;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::{CoreEvent, CoreToControl};
 use quorate_base::types::{Nanos, Position};
 use quorate_control::event::Event;
@@ -11,7 +12,6 @@ use quorate_journal::Disk;
 use quorate_journal::recovery::RecoveryReport;
 use quorate_journal::sync::loss;
 use quorate_journal::sync::loss::Uncounted;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The most truncations that wait to be counted. A node truncates at most once in a term.
 const LOSSES_MAX: usize = 16;

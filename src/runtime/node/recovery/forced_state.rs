@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quorate_admin::recovery::Progress;
 use quorate_control::forced_recovery::online::Order;
 use quorate_control::forced_recovery::overwrite::Modes;
-use quorate_ops::admin::recovery::Progress;
 
 /// The file that records a use of the start-up overwrite.
 pub(crate) const OVERWRITE_MARKER: &str = "startup-overwrite-used";

@@ -6,6 +6,8 @@ use super::poll::ask_peers;
 use crate::erased::{AnyEnvironment, AnyService};
 use crate::node::start::open::Handles;
 use crate::node::{NodeError, host};
+use quorate_admin::recovery::Progress;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::history::{Plan, Scope};
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Generation, NodeId, Position};
@@ -13,8 +15,6 @@ use quorate_control::forced_recovery::online::{
     Conflict, Order, Refusal, Request, Survivor, overwrite_list, recovery_list,
 };
 use quorate_machine::service::Service;
-use quorate_ops::admin::recovery::Progress;
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 
 const OVERWRITER: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";

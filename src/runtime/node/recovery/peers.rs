@@ -9,6 +9,7 @@ use super::poll::ask_peers;
 use crate::node::control::cluster::membership::configured;
 use crate::node::start::open::recovery;
 use crate::node::start::settings::node_settings;
+use quorate_admin::recovery::silent_majority;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, Leadership, NodeId, Position};
@@ -18,7 +19,6 @@ use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::folders;
 use quorate_journal::recovery::readable_members;
 use quorate_journal::state::service_name;
-use quorate_ops::admin::recovery::silent_majority;
 use quorate_sdk::config::Settings;
 use quorate_sdk::environment::Host;
 

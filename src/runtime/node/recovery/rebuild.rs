@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::node::recovery::divergence;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::Predecessor;
 use quorate_base::link::NoWake;
 use quorate_base::types::{Position, Sequence};
@@ -11,7 +12,6 @@ use quorate_io::disk::files::FileDisk;
 use quorate_journal::output::{OutputSettings, OutputStore, QueueWakers};
 use quorate_journal::segment::files::gone_below;
 use quorate_journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 
 /// The snapshot that the state is rebuilt from, or the start of the log.

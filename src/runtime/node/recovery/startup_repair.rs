@@ -19,6 +19,7 @@ use crate::node::control::cluster::address_book::reachable;
 use crate::node::start::open::recovery;
 use crate::node::start::settings::{carrier_settings, repair_worker, repairs_machine};
 use crate::node::{NodeError, NodeOptions, host};
+use quorate_admin::telemetry::event_sink::{EventSink, Outputs};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::MemberList;
 use quorate_base::link::{NoWake, Shared, SharedWords};
@@ -30,7 +31,6 @@ use quorate_io::clock::SystemClock;
 use quorate_journal::Disk;
 use quorate_journal::recovery::{DamagedRange, readable_members};
 use quorate_journal::repair::worker::RepairWorker;
-use quorate_ops::telemetry::event_sink::{EventSink, Outputs};
 use quorate_sdk::config::Settings;
 
 /// Sleep when there is nothing to do.

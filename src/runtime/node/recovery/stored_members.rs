@@ -2,10 +2,10 @@
 
 use crate::node::control::cluster::address_book::{READDRESS_MARKER, configured};
 use crate::node::start::open::recovery;
+use quorate_admin::members::Member;
 use quorate_base::types::Position;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::recovery::{RecoveryError, readable_members};
-use quorate_ops::admin::members::Member;
 use quorate_sdk::config::Settings;
 
 /// Returns a test for the names of the files that this node can have written.

@@ -16,6 +16,10 @@ use crate::node::recovery::skip_files::skip_files;
 use crate::node::recovery::startup_repair::{Damaged, mend};
 use crate::node::threads::monitoring::Monitoring;
 use crate::node::{MARKER_NAMES, NodeError, NodeOptions, description, host};
+use quorate_admin::telemetry::event_queue::EventQueue;
+use quorate_admin::telemetry::event_sink::{
+    EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
+};
 use quorate_assembly::replay::{Recovery, RecoveryStart, recover};
 use quorate_base::link::{Shared, Wake};
 use quorate_base::types::{CutEpoch, Generation, Incarnation, Position};
@@ -33,10 +37,6 @@ use quorate_journal::state::divergence::PARTING_NAME;
 use quorate_journal::state::node_state::{NodeState, NodeStateStore};
 use quorate_journal::state::service_name;
 use quorate_journal::{Disk, HotTier, parse_segment_name};
-use quorate_ops::telemetry::event_queue::EventQueue;
-use quorate_ops::telemetry::event_sink::{
-    EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
-};
 use quorate_sdk::config::Settings;
 use quorate_sdk::environment::CatchUpNet;
 use quorate_sdk::security::key_file::NUMBERS_NAME;

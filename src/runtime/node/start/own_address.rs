@@ -7,9 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::node::{NodeError, NodeOptions};
+use quorate_admin::terminal::complain;
 use quorate_base::types::NodeId;
 use quorate_io::net::interface::{interfaces, unplugged};
-use quorate_ops::terminal::complain;
 use quorate_sdk::config::Settings;
 use quorate_sdk::names::Names;
 

@@ -2,11 +2,11 @@
 
 use crate::node::NodeError;
 use crate::node::control::cluster::service_version::report_stop;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_machine::service::Service;
 use quorate_machine::service::schema::unreadable_types;
 use quorate_machine::session::State;
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 
 /// Reports the faults of the service's types, after the replay.

@@ -3,6 +3,7 @@
 use crate::node::answer::answer;
 use crate::node::catch_up::transport::TransferSettings;
 use crate::node::control::cluster::address_book::configured;
+use quorate_admin::status::Identity;
 use quorate_assembly::settings::{NodeMember, NodeSettings, Seeds};
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::levels::NEWEST_LEVEL;
@@ -22,7 +23,6 @@ use quorate_journal::segment::allocator::AllocatorSettings;
 use quorate_journal::state::description::Description;
 use quorate_machine::service::ServiceKind;
 use quorate_machine::session::{SessionLimits, StateLimits};
-use quorate_ops::admin::status::Identity;
 use quorate_replica::retainer::RetainerSettings;
 use quorate_replica::snapshotter::SnapshotSettings;
 use quorate_sdk::config::{MemberSettings, Settings};

@@ -60,6 +60,12 @@ use crate::subscription::server::{Links, Server};
 use quorate_assembly::parts::{Connections, RecoveredLog, ReplayedState};
 use quorate_assembly::settings::NodeSettings;
 use quorate_base::link::{CoreWakers, Shared, Wake};
+use quorate_edge::leader::LocationHandler;
+use quorate_edge::leader::log_server::LogServer;
+use quorate_edge::net::listener::{EdgeListener, node_server};
+use quorate_edge::supervisor::{
+    SupervisorHandle, SupervisorOptions, SupervisorRunner, open_supervisor,
+};
 use quorate_io::clock::SystemClock;
 use quorate_io::disk::archive::ArchiveFolder;
 use quorate_io::wake::{Parker, Waker, parking};
@@ -69,12 +75,6 @@ use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::Service;
 use quorate_machine::service::schema::BuildSchema;
 use quorate_machine::session::State;
-use quorate_ops::edge::leader::LocationHandler;
-use quorate_ops::edge::leader::log_server::LogServer;
-use quorate_ops::edge::net::listener::{EdgeListener, node_server};
-use quorate_ops::edge::supervisor::{
-    SupervisorHandle, SupervisorOptions, SupervisorRunner, open_supervisor,
-};
 use quorate_replica::clients::names::NameLink;
 use quorate_replica::maintenance::output_start::StartedOutput;
 use quorate_replica::maintenance::recorder::Records;

@@ -26,6 +26,7 @@ pub(crate) use self::core_thread::{CoreThread, idle_kind};
 use self::cycle_timer::Cycles;
 use self::disk_activity::DiskActivity;
 use crate::erased::{AnyDisk, AnyView};
+use quorate_admin::telemetry::histogram::Histogram;
 use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
 use quorate_base::types::{Nanos, Position};
 use quorate_io::clock::SystemClock;
@@ -34,7 +35,6 @@ use quorate_io::wake::{Parker, Waker, Woke};
 use quorate_journal::HotTier;
 use quorate_journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
 use quorate_journal::sync::Syncer;
-use quorate_ops::telemetry::histogram::Histogram;
 use quorate_sdk::config::Settings;
 use quorate_sdk::idle::poll_for;
 

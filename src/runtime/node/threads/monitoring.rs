@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 #[cfg(feature = "http")]
 use crate::node::NodeError;
+use quorate_admin::health_socket::HealthSocket;
+use quorate_admin::vitals::{Phase, Vitals};
 use quorate_io::disk::files::FileDisk;
-use quorate_ops::admin::health_socket::HealthSocket;
-use quorate_ops::admin::vitals::{Phase, Vitals};
 #[cfg(feature = "http")]
-use quorate_ops::http::bridge::ControlEnd;
+use quorate_monitoring::http::bridge::ControlEnd;
 #[cfg(feature = "http")]
-use quorate_ops::http::server::HttpServer;
+use quorate_monitoring::http::server::HttpServer;
 use quorate_sdk::config::Settings;
 
 /// The threads end when this is dropped.

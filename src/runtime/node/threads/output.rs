@@ -10,6 +10,8 @@ use crossbeam_channel::Receiver;
 use super::checked_time::CheckedTime;
 use super::polling::NAP_NS;
 use crate::node::answer::answer;
+use quorate_admin::status::OutputHistory;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
 use quorate_io::clock::SystemClock;
@@ -18,8 +20,6 @@ use quorate_journal::Disk;
 use quorate_journal::output::{
     History, OutputEvent, OutputMaintainer, OutputStore, OutputWriter, StallWatch,
 };
-use quorate_ops::admin::status::OutputHistory;
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::output_start::OutputReport;
 
 /// The parkers and wakers of the store's threads.

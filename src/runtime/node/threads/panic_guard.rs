@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 
 use crate::node::recovery::skip_files::DataDirectory;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::{CoreRole, Shared, SharedWords};
 use quorate_io::process::panic_shield::{self, Panic};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::apply::current_entry;
 use quorate_replica::maintenance::skip_files::Unapplied;
 

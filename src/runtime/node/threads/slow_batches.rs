@@ -9,12 +9,12 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::longest_cycle::Cycle;
+use quorate_admin::telemetry::slow_files::{SlowFiles, SlowRecord};
 use quorate_base::types::Nanos;
 use quorate_io::clock::WallOffset;
 use quorate_io::process::cpu::{RunQueue, ThreadNumber};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_ops::telemetry::slow_files::{SlowFiles, SlowRecord};
 use quorate_replica::Core;
 use quorate_replica::waits::{Hold, LastCycle, Opening, Waits, Window};
 use quorate_sdk::config::Settings;

@@ -10,7 +10,7 @@ use crate::config::Settings;
 /// The DNS name of each member that has one.
 type Hosts = Vec<(NodeId, String)>;
 
-/// Asks the configured node for its members. The admin protocol is in `quorate-ops`, a higher layer,
+/// Asks the configured node for its members. The admin protocol is in `quorate-admin`, a higher layer,
 /// which registers this function.
 pub struct RunningMembers(pub fn(&Settings) -> Option<Hosts>);
 

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::location_views::{Lookup, Ownership, Stored, view};
+use quorate_admin::protocol::Request;
+use quorate_edge::api::views::{Lookup, Ownership, Stored, view};
 use serde_json::{Value, json};
 
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate_runtime::terminal::with_stdout;
 
 use self::devices::{Devices, drivers};
 use self::wire::wire;

@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_USAGE;
 use quorate_base::limits::COMMAND_BYTES_MAX;
 use quorate_base::text::{Lines, escape};
 use quorate_machine::service::ServiceKind;
-use quorate_runtime::terminal::complain;
 
 use super::fix_session;
 use super::numbers::{Numbers, distances, placeholder};

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_base::types::Nanos;
 use quorate_io::clock::SystemClock;
-use quorate_runtime::ClientConfig;
+use quorate_sdk::client::file::ClientConfig;
 
 use super::link::{Link, Replies, Session, connect};
 use super::measured::{Effort, Measured};

@@ -8,8 +8,9 @@ use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::{ClientState, Outcome, Refusal};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
-use quorate_runtime::{ClientConfig, ConnectError, UdpClient};
 use quorate_sdk::client::deadline::deadline_after;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::session::{ConnectError, UdpClient};
 
 use crate::bench::tail::Sender;
 use crate::codec::Codec;

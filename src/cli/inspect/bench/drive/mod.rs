@@ -92,7 +92,7 @@ pub fn run(args: &DriveArgs, stop: &AtomicBool) -> Result<bool, Failure> {
         "warm_up_ms": args.warm_up_ms(), "payload_bytes": bytes, "sessions": sessions,
         "timeout_s": args.timeout, "max_age_ms": args.max_age,
         "in_flight": config.map(|it| it.in_flight_max),
-        "gather": config.map(quorate_runtime::ClientConfig::gathers),
+        "gather": config.map(quorate_sdk::client::file::ClientConfig::gathers),
         "allow_rejections": args.allow_rejections, "shared_memory": args.shared_memory,
     });
     report.insert("settings".to_owned(), settings);

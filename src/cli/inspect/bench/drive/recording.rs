@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::Kind;
 use quorate_base::types::Nanos;
 use quorate_io::log_reader::LogReader;
-use quorate_runtime::terminal::complain;
 
 use super::DriveArgs;
 use super::commands::{INPUT_BYTES_MAX, memory};

@@ -8,8 +8,10 @@ use quorate_base::limits::PIPELINE_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::Nanos;
 use quorate_machine::service::ServiceKind;
-use quorate_runtime::{ClientConfig, Credential, UdpClient};
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::session::UdpClient;
 use quorate_sdk::config::ConfigBuilder;
+use quorate_sdk::security::credential::Credential;
 
 use super::commands::{Counter, Syntax};
 use super::fix_session::FixSession;

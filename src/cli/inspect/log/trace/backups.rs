@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_admin::terminal::complain;
 use quorate_base::types::{GroupId, Sequence};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_journal::backup::read_manifest;
 use quorate_journal::snapshot::SnapshotReader;
-use quorate_runtime::terminal::complain;
 
 use super::entry::stamp;
 

@@ -6,6 +6,9 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 use zerocopy::FromBytes;
 
+use quorate_admin::protocol::views::Verbatim;
+use quorate_admin::telemetry::stages::{self, TIME_KEY, Trace};
+use quorate_admin::terminal::complain;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::identities::SessionCredential;
 use quorate_base::frame::lineage::Stamp;
@@ -17,9 +20,6 @@ use quorate_io::log_reader::{LogReader, Target};
 use quorate_io::memory::shared_page::SharedReader;
 use quorate_journal::segment::reader::{Found, ReadFailure};
 use quorate_journal::snapshot::snapshots;
-use quorate_runtime::admin::protocol::views::Verbatim;
-use quorate_runtime::stages::{self, TIME_KEY, Trace};
-use quorate_runtime::terminal::complain;
 
 use super::Args;
 use super::event::Event;

@@ -24,6 +24,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::counted;
 use quorate_base::types::{Nanos, Sequence, Timestamp};
@@ -33,7 +34,6 @@ use quorate_machine::testing::Action;
 use quorate_machine::testing::probe::Probe;
 use quorate_runtime::node::player::Start;
 use quorate_runtime::state_limits;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use self::backups::Backups;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
+use quorate_admin::terminal::complain;
 use quorate_base::frame::Kind;
 use quorate_base::frame::lineage::Stamp;
 use quorate_base::frame::payload::{TimerFired, call_result};
@@ -21,7 +22,6 @@ use quorate_machine::testing::Entry;
 use quorate_machine::testing::probe::Probe;
 use quorate_runtime::node::player::{Player, Start};
 use quorate_runtime::state_limits;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::Settings;
 
 use super::guard::APPLYING;

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use serde_json::json;
 
+use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_base::types::Sequence;
@@ -12,7 +13,6 @@ use quorate_io::log_reader::Target;
 use quorate_machine::service::{IdFields, MessageKind};
 use quorate_machine::testing::Entry;
 use quorate_machine::typed::Schema;
-use quorate_runtime::terminal::complain;
 
 use super::Tracer;
 use super::entry::{self, Command};

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
+use quorate_admin::telemetry::slow_files::SlowRecord;
 use quorate_base::frame::output::StreamName;
 use quorate_base::types::{Nanos, Sequence, Timestamp};
 use quorate_machine::service::{IdentityName, MessageKind, Published, Rejection};
 use quorate_machine::testing::{Action, Entry, Rejected};
 use quorate_replica::waits::{Cause, SLOW_BATCH_NS};
-use quorate_runtime::SlowRecord;
 
 use super::event::Event;
 use super::party::{Party, Scope};

@@ -4,13 +4,13 @@ use std::cmp::Reverse;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_admin::group::{GroupStatus, MemberRow};
+use quorate_admin::protocol::response::RestartCheck;
+use quorate_admin::protocol::views::Accepted;
+use quorate_admin::protocol::{Refusal, Request, Route};
+use quorate_admin::status::{Role, Status};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_runtime::admin::group::{GroupStatus, MemberRow};
-use quorate_runtime::admin::protocol::response::RestartCheck;
-use quorate_runtime::admin::protocol::views::Accepted;
-use quorate_runtime::admin::protocol::{Refusal, Request, Route};
-use quorate_runtime::status::{Role, Status};
 
 use super::rows::{build, instance, may_lead, row, unsynced};
 use super::{POLL_INTERVAL, Restart, SETTLE_TIMEOUT};

@@ -12,18 +12,18 @@ use std::io::{self, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
+use quorate_admin::group::{GroupStatus, MemberRow};
+use quorate_admin::protocol::response::RestartCheck;
+use quorate_admin::protocol::views::Accepted;
+use quorate_admin::protocol::{Hex, Refusal, Request, Route};
+use quorate_admin::status::Role;
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::capacity::without_alias;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_data::admin::{NodeFlags, Target};
 use quorate_io::random::random_u64;
-use quorate_runtime::admin::group::{GroupStatus, MemberRow};
-use quorate_runtime::admin::protocol::response::RestartCheck;
-use quorate_runtime::admin::protocol::views::Accepted;
-use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
-use quorate_runtime::status::Role;
-use quorate_runtime::terminal::complain;
 use quorate_sdk::config::{KEYS, units};
 use serde_json::json;
 

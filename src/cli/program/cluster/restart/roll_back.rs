@@ -3,13 +3,13 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_admin::group::{GroupStatus, MemberRow};
+use quorate_admin::protocol::Request;
+use quorate_admin::protocol::response::RestartCheck;
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::lock::is_locked;
-use quorate_runtime::admin::group::{GroupStatus, MemberRow};
-use quorate_runtime::admin::protocol::Request;
-use quorate_runtime::admin::protocol::response::RestartCheck;
-use quorate_runtime::terminal::complain;
 use serde_json::json;
 
 use super::rows::{

@@ -1,9 +1,9 @@
 //! What the table of members allows: who is synced, who may restart, and who is next.
 
-use quorate_runtime::admin::group::{GroupStatus, MemberRow};
-use quorate_runtime::admin::protocol::Hex;
-use quorate_runtime::admin::protocol::response::RestartCheck;
-use quorate_runtime::status::{Role, VoterStatus};
+use quorate_admin::group::{GroupStatus, MemberRow};
+use quorate_admin::protocol::Hex;
+use quorate_admin::protocol::response::RestartCheck;
+use quorate_admin::status::{Role, VoterStatus};
 
 use crate::failure::Failure;
 

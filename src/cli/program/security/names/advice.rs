@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::Route;
+use quorate_admin::session_names::{ListedName, RowState};
+use quorate_admin::terminal::complain;
 use quorate_base::text::counted;
 use quorate_data::admin::Admin;
 use quorate_machine::service::IdentityName;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::Route;
-use quorate_runtime::admin::session_names::{ListedName, RowState};
-use quorate_runtime::terminal::complain;
 
 use super::table::NameTable;
 use crate::failure::Failure;

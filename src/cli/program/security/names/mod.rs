@@ -6,6 +6,9 @@ pub(crate) mod table;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_admin::protocol::Route;
+use quorate_admin::session_names::{ListedName, RowState, SessionName};
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::Lines;
 use quorate_base::text::counted;
@@ -13,9 +16,6 @@ use quorate_base::text::escape;
 use quorate_client::{ClientSettingsError, check_session_name};
 use quorate_data::admin::NodeFlags;
 use quorate_machine::service::IdentityName;
-use quorate_runtime::admin::protocol::Route;
-use quorate_runtime::admin::session_names::{ListedName, RowState, SessionName};
-use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_sdk::config::units;
 use serde_json::json;
 

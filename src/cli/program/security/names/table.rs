@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_admin::deadline::Deadline;
+use quorate_admin::protocol::views::Accepted;
+use quorate_admin::protocol::{Hex, Refusal, Request, Route};
+use quorate_admin::session_names::{
+    ListedName, NameAnswer, NamePage, PAGE, RowIds, RowState, SessionName,
+};
 use quorate_base::frame::names::ExpiredNames;
 use quorate_data::admin::Admin;
 use quorate_io::random::random_u64;
 use quorate_machine::service::IdentityName;
-use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::views::Accepted;
-use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
-use quorate_runtime::admin::session_names::{
-    ListedName, NameAnswer, NamePage, PAGE, RowIds, RowState, SessionName,
-};
 
 use crate::failure::Failure;
 

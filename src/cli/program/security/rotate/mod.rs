@@ -11,18 +11,19 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use quorate_admin::operator_file::OperatorFile;
+use quorate_admin::protocol::response::Exported;
+use quorate_admin::protocol::{Hex, Request};
+use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_data::admin::NodeFlags;
 use quorate_data::flags::directory;
-use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::admin::protocol::response::Exported;
-use quorate_runtime::admin::protocol::{Hex, Request};
-use quorate_runtime::terminal::complain;
-use quorate_runtime::{Authority, write_public, write_secret};
 use quorate_sdk::config::units;
+use quorate_sdk::security::certificates::Authority;
 use quorate_sdk::security::certificates::rollout::{self, Member, Step};
+use quorate_sdk::security::key_file::{write_public, write_secret};
 use quorate_transport::auth::rotation::Phase;
 use serde_json::Value;
 

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
+use quorate_admin::rotation::MemberKeys;
+use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_runtime::admin::rotation::MemberKeys;
-use quorate_runtime::terminal::with_stdout;
 use quorate_transport::auth::rotation::Phase;
 use serde_json::json;
 

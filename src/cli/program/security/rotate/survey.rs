@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use quorate_admin::client::AdminError;
+use quorate_admin::members::{LocatedMember, Members};
+use quorate_admin::protocol::{Refusal, Request, Route};
+use quorate_admin::rotation::{EdgeWithoutAuthority, MemberKeys, Named};
+use quorate_admin::terminal::complain;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_data::admin::{NodeFlags, Target};
-use quorate_runtime::AdminError;
-use quorate_runtime::admin::members::{LocatedMember, Members};
-use quorate_runtime::admin::protocol::{Refusal, Request, Route};
-use quorate_runtime::admin::rotation::{EdgeWithoutAuthority, MemberKeys, Named};
-use quorate_runtime::terminal::complain;
 use quorate_transport::auth::rotation::Phase;
 use serde::de::DeserializeOwned;
 

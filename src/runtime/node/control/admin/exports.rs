@@ -3,10 +3,10 @@
 //! It answers from memory, so that the control thread does not wait for the disk.
 
 use crate::node::control::security::certificates::CertificateHandler;
+use quorate_admin::protocol::response::Exported;
+use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_base::frame::locations::RecordId;
-use quorate_ops::admin::protocol::response::Exported;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::edge::guard::GuardKey;
+use quorate_edge::guard::GuardKey;
 use quorate_sdk::config::Settings;
 use quorate_transport::auth::keys::Keyring;
 

@@ -11,15 +11,15 @@ use crate::node::answer::answer;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
 use crate::node::control::cluster::membership::Membership;
+use quorate_admin::group::{GroupStatus, Observation};
+use quorate_admin::members::Member;
+use quorate_admin::protocol::codec::{self, Forward};
+use quorate_admin::protocol::{Request, Response};
+use quorate_admin::status::{Restart, Status};
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
 use quorate_io::random::random_u64;
-use quorate_ops::admin::group::{GroupStatus, Observation};
-use quorate_ops::admin::members::Member;
-use quorate_ops::admin::protocol::codec::{self, Forward};
-use quorate_ops::admin::protocol::{Request, Response};
-use quorate_ops::admin::status::{Restart, Status};
 
 /// How long a survey waits. A live member sends a control message within this time.
 const TIMEOUT_NS: u64 = 1500 * Nanos::MILLISECOND;

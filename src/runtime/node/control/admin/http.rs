@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use crate::node::control::security::Security;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
 use quorate_journal::output::OutputReader;
-use quorate_ops::http::bridge::{ControlEnd, Job};
-use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_monitoring::http::bridge::{ControlEnd, Job};
 
 /// The shortest time between two events about refusals.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

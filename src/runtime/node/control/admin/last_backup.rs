@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_base::text::escape;
 use quorate_base::types::Nanos;
 use quorate_io::clock::wall_time;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
 
 /// The file in the data directory. Every release ignores a dot file.
 const NAME: &str = ".last-backup";

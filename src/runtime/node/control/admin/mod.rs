@@ -9,8 +9,8 @@ mod last_backup;
 use self::exports::Exports;
 use self::group_survey::GroupSurvey;
 use self::last_backup::LastBackup;
-use quorate_ops::admin::authorization::Access;
-use quorate_ops::admin::forward::Forwarded;
+use quorate_admin::authorization::Access;
+use quorate_admin::forward::Forwarded;
 use quorate_sdk::config::Settings;
 
 pub(crate) struct Admin {

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::{
     LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
 };
@@ -17,7 +18,6 @@ use quorate_base::link::{ControlToCore, Wake};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::Changes;
 use quorate_io::disk::ownership::Owner;
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 use quorate_sdk::config::{MemberSettings, Settings};
 use quorate_sdk::names::{Endpoint, Names, Resolution};

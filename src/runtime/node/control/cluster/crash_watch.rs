@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Leadership, Nanos, NodeId};
 use quorate_control::controller::Controller;
 use quorate_control::election::Election;
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 use quorate_sdk::environment::catch_up::dial;
 

@@ -8,12 +8,12 @@ use std::thread::{self, JoinHandle};
 use super::event_gate::EventGate;
 use crate::node::answer::answer;
 use crate::node::process::{OwnProcess, Running, Verdict};
+use quorate_admin::protocol::response::RestartCheck;
+use quorate_admin::protocol::{Answer, Hex, Refusal, Response};
+use quorate_admin::status::Restart;
 use quorate_base::link::{EventSender, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
-use quorate_ops::admin::protocol::response::RestartCheck;
-use quorate_ops::admin::protocol::{Answer, Hex, Refusal, Response};
-use quorate_ops::admin::status::Restart;
 
 /// The longest that a leader tries to transfer its leadership. A container has 10 s to stop.
 const TRANSFER_NS: u64 = 5 * Nanos::SECOND;

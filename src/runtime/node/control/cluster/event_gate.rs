@@ -2,9 +2,9 @@
 //!
 //! The core does the latter too, but it may be stalled while the program's threads run.
 
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::EventSender;
 use quorate_base::types::Nanos;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 pub(crate) struct EventGate {
     outlet: Option<EventSender>,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::settings::LevelMarkers;
 use quorate_base::frame::levels::{NEWEST_LEVEL, SERVICE_LEVEL};
 use quorate_base::types::Nanos;
@@ -11,7 +12,6 @@ use quorate_control::controller::{Controller, Input};
 use quorate_machine::service::Service;
 use quorate_machine::service::built_in::feature_gate::FeatureGate;
 use quorate_machine::session::State;
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 
 const _: () = assert!(LEVEL_MARKERS.len() as u64 == NEWEST_LEVEL);

@@ -1,6 +1,9 @@
 //! The limits that can rise: the admin command that raises one, their part of the status, and their event.
 
 use crate::node::answer::answer;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::status::Capacity;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::Who;
 use quorate_base::link::CoreToControl;
@@ -9,9 +12,6 @@ use quorate_control::admission::Constant;
 use quorate_control::cluster::limits::{Limit, LimitRefusal};
 use quorate_control::controller::Controller;
 use quorate_machine::service::outbox::Outbox;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::admin::status::Capacity;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The admin command `raise-limit NAME VALUE`. The status shows when it takes effect.
 ///

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 
 use super::sites::check_level;
+use quorate_admin::members::ChangeAccepted;
+use quorate_admin::protocol::{Addresses, Answer, MemberAction, MemberRequest, Refusal, Response};
 use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
@@ -10,10 +12,6 @@ use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::MembershipChange;
 use quorate_control::controller::Controller;
 use quorate_control::sites::edit::SiteEdit;
-use quorate_ops::admin::members::ChangeAccepted;
-use quorate_ops::admin::protocol::{
-    Addresses, Answer, MemberAction, MemberRequest, Refusal, Response,
-};
 use quorate_sdk::names::Endpoint;
 
 /// The longest time for which the leader keeps a change open.

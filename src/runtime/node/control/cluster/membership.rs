@@ -9,15 +9,15 @@ use serde_json::Value;
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
 use crate::node::control::core_link::CoreLink;
+use quorate_admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
+use quorate_admin::protocol::codec::to_json;
+use quorate_admin::telemetry::event_sink::{AuditOutcome, EventSink};
 use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::link::{CoreRole, ListInForce, SharedWords, Wake};
 use quorate_base::types::{Commit, Nanos, NodeId, Position};
 use quorate_control::changes::{ChangeProgress, Changes};
 use quorate_control::controller::{Controller, Input};
-use quorate_ops::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
-use quorate_ops::admin::protocol::codec::to_json;
-use quorate_ops::telemetry::event_sink::{AuditOutcome, EventSink};
 use quorate_sdk::config::Settings;
 
 /// The members' addresses.

@@ -8,6 +8,7 @@ use super::address_book::write_marker;
 use crate::node::recovery::forced_state::{OVERWRITE_MARKER, SharedForced};
 use crate::node::recovery::restored_point;
 use crate::node::{NodeError, host};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::Leadership;
 use quorate_control::controller::Controller;
@@ -16,7 +17,6 @@ use quorate_control::forced_recovery::overwrite::Modes;
 use quorate_io::disk::set_aside::folders;
 use quorate_journal::Disk;
 use quorate_journal::state::history_notes::{read_discarded, read_wait};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 
 pub(crate) struct OverwriteHandler {

@@ -7,6 +7,12 @@ use super::address_book::AddressBook;
 use crate::node::recovery::force_new_cluster::ForcedRecoveryError;
 use crate::node::recovery::forced_state::SharedForced;
 use crate::node::recovery::poll::{PortProbe, check_silent};
+use quorate_admin::forks;
+use quorate_admin::protocol::response::OfferedPlan;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::recovery::{
+    Plan, PlanRequest, PlannedMember, Progress, SurplusState, silent_majority, time_text,
+};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::SharedWords;
@@ -16,12 +22,6 @@ use quorate_control::forced_recovery::online::{Conflict, Request};
 use quorate_control::forced_recovery::survivor;
 use quorate_control::monitor::disk::DiskState;
 use quorate_io::random::random_u64;
-use quorate_ops::admin::forks;
-use quorate_ops::admin::protocol::response::OfferedPlan;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::admin::recovery::{
-    Plan, PlanRequest, PlannedMember, Progress, SurplusState, silent_majority, time_text,
-};
 use quorate_sdk::config::Settings;
 
 /// A plan that nobody has asked for during this time is dropped.

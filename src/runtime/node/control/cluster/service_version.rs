@@ -1,14 +1,14 @@
 //! The service version: the admin command that raises it, its part of the status, and its events.
 
 use crate::node::answer::answer;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::status;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::versions::{ApplyStop, VersionRange};
 use quorate_base::link::CoreToControl;
 use quorate_base::types::Sequence;
 use quorate_control::controller::Controller;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::admin::status;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// The admin command `set service-version N`. The status shows when it takes effect.
 pub(crate) fn request(controller: &mut Controller, version: u32, by: Who) -> Answer {

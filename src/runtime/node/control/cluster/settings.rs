@@ -5,13 +5,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use crate::node::answer::answer;
+use quorate_admin::protocol::{Answer, Refusal, Response, Setting};
+use quorate_admin::status::{Control, Controls};
 use quorate_base::frame::controls::{GroupControl, InForce, Who};
 use quorate_base::link::{CoreToControl, Durability};
 use quorate_control::controller::Controller;
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response, Setting};
-use quorate_ops::admin::status::{Control, Controls};
 
 /// The current value of each setting, and who set it.
 #[derive(Debug)]

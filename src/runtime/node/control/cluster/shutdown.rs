@@ -5,13 +5,13 @@
 //! the caller has read the result and sent `status stopped`.
 
 use crate::node::answer::answer;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::status;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::types::{Nanos, NodeId, Position, Sequence};
 use quorate_control::controller::{ClusterStopRefusal, Controller};
 use quorate_control::output::Stop;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::admin::status;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// How long the leader waits for a caller, after the last poll before the stop was complete.
 const CALLER_NS: u64 = 5 * Nanos::SECOND;

@@ -1,6 +1,9 @@
 //! The admin commands `sites`, `site` and `site-rejoin`.
 
 use crate::node::answer::answer;
+use quorate_admin::members::ChangeAccepted;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::sites::{Site, SiteList};
 use quorate_base::frame::levels::SITES_LEVEL;
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::members::sites::{SiteName, Sites};
@@ -8,9 +11,6 @@ use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::MembershipChange;
 use quorate_control::controller::{Controller, Resistance};
 use quorate_control::sites::edit::SiteEdit;
-use quorate_ops::admin::members::ChangeAccepted;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::admin::sites::{Site, SiteList};
 
 /// How long a change of the site record may take to commit.
 const EDIT_NS: u64 = 30 * Nanos::SECOND;

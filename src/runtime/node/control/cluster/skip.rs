@@ -4,14 +4,14 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::node::threads::panic_guard::PanicGuard;
+use quorate_admin::protocol::response::Resolving;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::skip::{Resolution, Skipped};
 use quorate_base::types::Position;
 use quorate_control::controller::{Controller, Resolved};
-use quorate_ops::admin::protocol::response::Resolving;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::telemetry::event_sink::EventSink;
 
 #[derive(Debug)]
 pub(crate) struct SkipHandler {

@@ -4,6 +4,10 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::node::answer::answer;
+use quorate_admin::members::Member;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::status::Upgrade;
+use quorate_admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 use quorate_base::frame::levels::{
     LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, NEWEST_LEVEL, OUTPUT_LEVEL,
 };
@@ -11,13 +15,7 @@ use quorate_base::link::{OldClientWords, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::cluster::feature_level::Obstacle;
 use quorate_control::controller::Controller;
-use quorate_ops::admin::members::Member;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::admin::status::Upgrade;
-use quorate_ops::admin::upgrade::{
-    EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus,
-};
-use quorate_ops::edge::leader::LocationHandler;
+use quorate_edge::leader::LocationHandler;
 
 /// What level 5 enables in every cluster.
 const ENABLES: &[&str] = &[

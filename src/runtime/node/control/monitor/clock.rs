@@ -4,13 +4,13 @@ use std::io;
 
 use crate::node::answer::answer;
 use crate::node::threads::checked_time::CheckedTime;
+use quorate_admin::status::Clock;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::types::{Nanos, NodeId, Timestamp};
 use quorate_control::election::Member;
 use quorate_control::monitor::clock::{ClockGuard, TOLERANCE_NS};
 use quorate_io::clock::{Anchor, Anchoring, STEP_NS, SystemClock, WallOffset};
 use quorate_io::clock_sync::ClockSync;
-use quorate_ops::admin::status::Clock;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// How long a problem must last before it is reported, ns. Delayed messages cause short ones.
 const REPORT_AFTER_NS: u64 = Nanos::SECOND;

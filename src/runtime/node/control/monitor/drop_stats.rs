@@ -1,10 +1,10 @@
 //! Counts and reports the datagrams at the control port that are not a member's message.
 
+use quorate_admin::protocol::codec::to_json;
+use quorate_admin::status::ControlDropped;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::types::Nanos;
 use quorate_control::message::{CONTROL_VERSION, ControlError};
-use quorate_ops::admin::protocol::codec::to_json;
-use quorate_ops::admin::status::ControlDropped;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// Least time between two reports, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

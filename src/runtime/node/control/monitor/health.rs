@@ -1,10 +1,10 @@
 //! Decides whether a node is alive and ready, for `/readyz` and `quorate health`.
 
 use crate::node::answer::answer;
+use quorate_admin::status::Health;
+use quorate_admin::telemetry::liveness::{core_age_ns, core_problem};
 use quorate_base::link::SharedWords;
 use quorate_base::types::Nanos;
-use quorate_ops::admin::status::Health;
-use quorate_ops::telemetry::liveness::{core_age_ns, core_problem};
 use quorate_subscription::currency::{Lag, Verdict};
 
 #[derive(Debug)]

@@ -3,7 +3,7 @@
 use quorate_base::types::Nanos;
 use quorate_control::event::{CatchUpFailure, Event};
 
-use quorate_ops::telemetry::event_sink::EventCode;
+use quorate_admin::telemetry::event_sink::EventCode;
 
 /// A source that cannot serve this node is reported once catch-up has made no progress for this long.
 const CATCH_UP_NS: u64 = 5 * Nanos::SECOND;

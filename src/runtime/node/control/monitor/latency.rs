@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use crate::node::answer::answer;
+use quorate_admin::status;
+use quorate_admin::telemetry::histogram::{BOUNDS_NS, Histogram};
 use quorate_base::link::{SharedWords, StageWords};
 use quorate_base::types::Nanos;
-use quorate_ops::admin::status;
-use quorate_ops::telemetry::histogram::{BOUNDS_NS, Histogram};
 
 /// Bounds the control thread's work, and its reads of the core's cache lines.
 const SCAN_INTERVAL_NS: u64 = 50 * Nanos::MILLISECOND;

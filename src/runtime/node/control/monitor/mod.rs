@@ -24,14 +24,14 @@ use self::view::ClusterView;
 use super::cluster::address_book::AddressBook;
 use crate::node::threads::monitoring::Monitoring;
 use crate::node::threads::run_queue::RunQueueWatch;
+use quorate_admin::status::Identity;
+use quorate_admin::telemetry::event_sink::EventSink;
+use quorate_admin::telemetry::histogram::Histogram;
 use quorate_base::link::SharedWords;
 use quorate_base::types::Nanos;
 use quorate_control::controller::Controller;
 use quorate_io::clock::SystemClock;
-use quorate_ops::admin::status::Identity;
-use quorate_ops::doctor::Responder;
-use quorate_ops::telemetry::event_sink::EventSink;
-use quorate_ops::telemetry::histogram::Histogram;
+use quorate_monitoring::doctor::Responder;
 use quorate_sdk::config::Settings;
 
 pub(crate) struct Monitor {

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::SharedWords;
 use quorate_base::types::Nanos;
 use quorate_control::election::Election;
 use quorate_control::monitor::lasting::Lasting;
 use quorate_io::process::panic_shield::Panic;
 use quorate_machine::service::Rejection;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 pub(crate) struct ServiceMonitor {
     panics: (Sender<Panic>, Receiver<Panic>),

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use crate::node::answer::answer;
 use crate::node::threads::service_watch::{Query, ServiceWatch, Slow};
 use crate::node::threads::slow_batches::BatchWriter;
+use quorate_admin::status::{SlowRequest, SlowRequests};
+use quorate_admin::telemetry::event_sink::EventSink;
+use quorate_admin::telemetry::liveness::{STALL_NS, core_age_ns};
 use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_control::monitor::stall::CoreSample;
 use quorate_machine::typed::Schema;
-use quorate_ops::admin::status::{SlowRequest, SlowRequests};
-use quorate_ops::telemetry::event_sink::EventSink;
-use quorate_ops::telemetry::liveness::{STALL_NS, core_age_ns};
 use quorate_replica::apply::batch::Step;
 
 pub(crate) struct SlowMonitor {

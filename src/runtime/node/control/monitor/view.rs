@@ -5,12 +5,12 @@ use std::time::SystemTime;
 
 use jiff::Timestamp;
 
+use quorate_admin::status::Elections;
 use quorate_base::link::{CoreToControl, SharedWords};
 use quorate_base::types::{Leadership, Nanos, NodeId};
 use quorate_control::controller::Controller;
 use quorate_control::event::Event;
 use quorate_control::monitor::view::View;
-use quorate_ops::admin::status::Elections;
 
 /// The last sampled view.
 #[derive(Debug)]

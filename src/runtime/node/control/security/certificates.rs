@@ -10,14 +10,14 @@ use rcgen::KeyPair;
 
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::{TlsFailure, TlsFault};
+use quorate_admin::peers;
+use quorate_admin::peers::Peer;
+use quorate_admin::protocol::response::Exported;
+use quorate_admin::protocol::{Answer, Refusal, Response};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{GroupId, Nanos, NodeId};
-use quorate_ops::admin::peers;
-use quorate_ops::admin::peers::Peer;
-use quorate_ops::admin::protocol::response::Exported;
-use quorate_ops::admin::protocol::{Answer, Refusal, Response};
-use quorate_ops::edge::leader::LocationHandler;
-use quorate_ops::telemetry::event_sink::EventSink;
+use quorate_edge::leader::LocationHandler;
 use quorate_sdk::config::Settings;
 use quorate_sdk::security::certificates::renewal::{self, Holdings, RenewalError};
 use quorate_sdk::security::certificates::{

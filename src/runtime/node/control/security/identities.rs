@@ -5,6 +5,11 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::node::control::core_link::CoreLink;
+use quorate_admin::protocol::response::{
+    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
+};
+use quorate_admin::protocol::{Answer, Hex, Owner, Refusal, Response};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::identities::{Action, Change, ChangeRecord};
 use quorate_base::frame::levels::IDENTITIES_LEVEL;
@@ -14,11 +19,6 @@ use quorate_base::link::ControlToCore;
 use quorate_base::types::GroupId;
 use quorate_io::random::random_u64;
 use quorate_machine::service::identities::{Issued, Registry};
-use quorate_ops::admin::protocol::response::{
-    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
-};
-use quorate_ops::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::identities::IdentityLink;
 use quorate_replica::clients::key_census::KeyCensus;
 use quorate_replica::clients::names::NameLink;

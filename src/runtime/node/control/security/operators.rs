@@ -12,17 +12,17 @@ use serde::{Deserialize, Serialize};
 use super::keys::lock_directory;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
+use quorate_admin::operators::{
+    self, LIST_BYTES_MAX, Lacking, LoginRules, OperatorList, Roster, Spread,
+};
+use quorate_admin::protocol::codec::to_json;
+use quorate_admin::protocol::{Refusal, Response};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
-use quorate_ops::admin::operators::{
-    self, LIST_BYTES_MAX, Lacking, LoginRules, OperatorList, Roster, Spread,
-};
-use quorate_ops::admin::protocol::codec::to_json;
-use quorate_ops::admin::protocol::{Refusal, Response};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_sdk::config::Settings;
 use quorate_sdk::security::key_file::{behind_links, write_secret};
 

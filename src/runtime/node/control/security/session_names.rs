@@ -5,6 +5,12 @@ use std::time::Duration;
 
 use crate::node::answer::answer;
 use crate::node::control::core_link::CoreLink;
+use quorate_admin::protocol::{Answer, Hex, Refusal, Response};
+use quorate_admin::session_names::{
+    ListedName, NameAnswer, NamePage, RESOLVE_SUSPENDED, RowIds, RowState, SessionName,
+};
+use quorate_admin::status::{Control, SessionNames};
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::frame::output::IdentityName;
@@ -12,12 +18,6 @@ use quorate_base::link::ControlToCore;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::name_nonce;
 use quorate_machine::session::{NameOwner, NameRow, NameSummary};
-use quorate_ops::admin::protocol::{Answer, Hex, Refusal, Response};
-use quorate_ops::admin::session_names::{
-    ListedName, NameAnswer, NamePage, RESOLVE_SUSPENDED, RowIds, RowState, SessionName,
-};
-use quorate_ops::admin::status::{Control, SessionNames};
-use quorate_ops::telemetry::event_sink::EventSink;
 use quorate_replica::clients::names::{NameChannels, NameFilter, NameQuery};
 use quorate_sdk::security::directory::Directory;
 use quorate_transport::auth::proof::Prover;

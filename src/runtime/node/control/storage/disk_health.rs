@@ -4,12 +4,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::node::answer::answer;
 use crate::node::threads::disk_activity::DiskActivity;
+use quorate_admin::protocol::response::Queued;
+use quorate_admin::status;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::SharedWords;
 use quorate_control::disk::{DiskSample, DiskWatch};
 use quorate_journal::segment::allocator::{AllocatorEvent, AllocatorStep};
-use quorate_ops::admin::protocol::response::Queued;
-use quorate_ops::admin::status;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 pub(crate) fn status(
     watch: &DiskWatch,

@@ -17,9 +17,9 @@ use crate::node::maintenance::snapshots::SnapshotHandler;
 
 use crate::node::threads::disk_activity::DiskActivity;
 use crate::node::threads::output::OutputHandler;
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::types::Nanos;
 use quorate_journal::segment::allocator::AllocatorEvent;
-use quorate_ops::telemetry::event_sink::EventSink;
 
 pub(crate) struct NodeStorage {
     pub(crate) disk: ControlDisk,

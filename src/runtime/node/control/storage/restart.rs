@@ -10,8 +10,8 @@ use quorate_control::output::Restart;
 use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::sync::loss::Uncounted;
 
+use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::types::{Position, Sequence};
-use quorate_ops::telemetry::event_sink::EventSink;
 
 /// Keeps the record of where this node's log diverges from the cluster's.
 pub(crate) struct DivergenceRecord {
