@@ -10,8 +10,6 @@ const EXCEPTIONS: &[&str] = &[
     "src/admin/protocol/codec.rs",
     // The codec of the notices to subscribers.
     "src/engine/subscription/notice.rs",
-    // A schema lists its faults as text.
-    "src/testing/simulation/audit.rs",
     // `ClientError::NotSent` holds only a text.
     "tools/clients/java/native/src/failure.rs",
 ];

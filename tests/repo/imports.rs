@@ -1,32 +1,49 @@
-//! The paths that a file imports. They are spelled as in the package `quorate`, whichever crate has the file.
+//! The paths that a file imports. Each starts with the name of its crate's folder, or with `quorate`.
 
-use super::source::Source;
+use std::fs;
+use std::sync::LazyLock;
 
-/// Where the root of a crate is in the package `quorate`.
-fn root_of(name: &str) -> Vec<&str> {
-    match name {
-        "base" | "machine" | "lib" | "main" => vec![],
-        "data" => vec!["cli"],
-        "host" | "ops" => vec!["runtime"],
-        _ => vec![name],
-    }
-}
+use super::source::{Source, code, root};
 
 /// The module path of a file below `src`.
 pub(crate) fn module_of(source: &Source) -> Vec<&str> {
-    let mut parts = source.path.trim_end_matches(".rs").split('/').skip(1);
-    let root = root_of(parts.next().unwrap_or_default());
-    root.into_iter().chain(parts.filter(|part| !["mod", "lib"].contains(part))).collect()
+    let parts: Vec<_> = source.path.trim_end_matches(".rs").split('/').collect();
+    let module = match &parts[..] {
+        ["src", "engine" | "cli", rest @ ..] => rest.to_vec(),
+        ["src", "api", rest @ ..] => [&["quorate"], rest].concat(),
+        ["src", _] | ["src", "conformance" | "testing", ..] => [&["quorate"], &parts[1..]].concat(),
+        _ => parts[1..].to_vec(),
+    };
+    module.into_iter().filter(|part| !["mod", "lib"].contains(part)).collect()
+}
+
+/// Each path that the package `quorate` re-exports from an inner crate, and its path there.
+static EXPORTS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+    let mut exports = Vec::new();
+    for (file, module) in [("src/lib.rs", "quorate"), ("src/api/runtime.rs", "quorate::runtime")] {
+        let code = code(&fs::read_to_string(root().join(file)).unwrap());
+        let trees = code.split("\npub use ").skip(1).filter_map(|rest| rest.split(';').next());
+        for path in trees.flat_map(|tree| flatten("", tree)) {
+            let name = path.rsplit([' ', ':']).next().unwrap();
+            if let Some(inner) = path.split(' ').next().unwrap().strip_prefix("quorate_") {
+                exports.push((format!("{module}::{name}"), inner.to_owned()));
+            }
+        }
+    }
+    exports
+});
+
+fn at_its_owner(path: String) -> String {
+    let found = EXPORTS.iter().find_map(|(outer, inner)| {
+        let rest = path.strip_prefix(outer)?;
+        (rest.is_empty() || rest.starts_with("::")).then(|| format!("{inner}{rest}"))
+    });
+    found.unwrap_or(path)
 }
 
 /// Every path into our own crates that `code` names. That is all or part of the file's code.
 pub(crate) fn imports_in(source: &Source, code: &str) -> Vec<String> {
     let word = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
-    let own = match source.path.split('/').collect::<Vec<_>>()[..] {
-        ["src", "api" | "conformance" | "testing", ..] => vec![],
-        ["src", name, _, ..] => root_of(name),
-        _ => vec![],
-    };
     let mut found = Vec::new();
     let starts = ["crate::", "quorate::", "quorate_", "super::"];
     for (at, _) in starts.into_iter().flat_map(|start| code.match_indices(start)) {
@@ -40,15 +57,15 @@ pub(crate) fn imports_in(source: &Source, code: &str) -> Vec<String> {
             let mut absolute = module_of(source);
             for part in path.split(" as ").next().unwrap().split("::") {
                 match (part, part.strip_prefix("quorate_")) {
-                    ("crate", _) => absolute.clone_from(&own),
-                    ("quorate", _) => absolute.clear(),
+                    ("crate", _) => absolute = module_of(source).into_iter().take(1).collect(),
+                    ("quorate", _) => absolute = vec!["quorate"],
                     ("super", _) => drop(absolute.pop()),
                     ("self", _) => {}
-                    (_, Some(name)) => absolute = root_of(name),
+                    (_, Some(name)) => absolute = vec![name],
                     (_, None) => absolute.push(part),
                 }
             }
-            found.push(absolute.join("::"));
+            found.push(at_its_owner(absolute.join("::")));
         }
     }
     found

@@ -13,7 +13,10 @@ const FOLDERS: &[&str] = &[
     "src/engine/transport",
     "src/engine/handoff",
     "src/sim",
+    "src/admin",
+    "src/edge",
     "src/monitoring",
+    "src/fix-gateway",
     "src/runtime",
     "src/io",
     "src/engine/client",
@@ -22,7 +25,7 @@ const FOLDERS: &[&str] = &[
 ];
 
 /// The modules whose `compat.rs` only has second paths to public modules.
-const SORTED: &[&str] = &["journal", "io", "stream", "service"];
+const SORTED: &[&str] = &["journal", "io", "transport", "machine::service"];
 
 /// Each retired word, and the term to use instead.
 const RETIRED: &[(&str, &str)] = &[
@@ -79,7 +82,7 @@ fn old_paths_are_not_imported() {
     let sources =
         sources(&["src", "tools", "tests", "benches", "fuzz/fuzz_targets", "fuzz/support"]);
     let old: BTreeSet<_> = sources.iter().flat_map(old_paths).collect();
-    assert!(old.contains("journal::keeper") && old.contains("link::Rung"), "{old:?}");
+    assert!(old.contains("journal::keeper") && old.contains("base::link::Rung"), "{old:?}");
     let own = sources.iter().filter(|source| !source.path.starts_with("tests/compat/"));
     let found: Vec<_> = own.flat_map(|source| old_imports(source, &old)).collect();
     assert!(found.is_empty(), "old paths:\n{}", found.join("\n"));
@@ -99,7 +102,9 @@ fn old_modules_and_types_are_found() {
 /// The released paths that a file keeps for modules and types that have new ones.
 fn old_paths(source: &Source) -> Vec<String> {
     let (module, start) = match module_of(source)[..] {
-        [module, "compat"] if SORTED.contains(&module) => (module.to_owned(), "pub use super::"),
+        [ref module @ .., "compat"] if SORTED.contains(&&*module.join("::")) => {
+            (module.join("::"), "pub use super::")
+        }
         ref module => (module.join("::"), "#[doc(hidden)]\npub use self::"),
     };
     let trees = source.code.split(start).skip(1).filter_map(|rest| rest.split(';').next());

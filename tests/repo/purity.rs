@@ -10,8 +10,10 @@ use super::source::{Source, line_of, sources};
 const HOST: &[&str] = &[
     "src/engine/base/system_time.rs",
     "src/engine/base/text/",
-    "src/cli/program/",
-    "src/cli/data/",
+    "src/admin/",
+    "src/cli/",
+    "src/edge/",
+    "src/fix-gateway/",
     "src/sdk/",
     "src/io/",
     "src/engine/machine/fix/file.rs",
@@ -21,7 +23,6 @@ const HOST: &[&str] = &[
     "src/runtime/",
     "src/sim/command.rs",
     "src/testing/",
-    "src/cli/inspect/",
 ];
 
 /// What only the host's side may name: paths as they stand in code.
@@ -91,12 +92,12 @@ fn host_uses(source: &Source) -> Vec<String> {
     if HOST.iter().any(|path| source.path.starts_with(path)) {
         return Vec::new();
     }
-    let own = module_of(source).first().copied().unwrap_or_default();
+    let own = module_of(source).into_iter().take(2).collect::<Vec<_>>().join("::");
     let code = flat_imports(&source.code_without_tests());
     let mut found = Vec::new();
     // The typed layer encodes with serde, and its hash map never exposes its order.
     let exempt = |word: &str| {
-        matches!((own, word), ("typed" | "fix", "serde::") | ("typed", "serde_json::" | "HashMap"))
+        matches!((&*own, word), ("machine::typed" | "machine::fix", "serde::") | ("machine::typed", "serde_json::" | "HashMap"))
             || (source.path == "src/engine/machine/typed/key_hasher.rs" && word == "RandomState")
             || (source.path.ends_with("/serde_form.rs") && word == "serde::")
             // Events declare their fields beside their texts. `cargo pure` builds without the fields.

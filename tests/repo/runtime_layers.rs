@@ -1,33 +1,30 @@
-//! The order of the folders in `src/sdk`, `src/monitoring` and `src/runtime`, and the absence of import cycles among handlers.
+//! The order of the folders inside the upper crates, and the absence of import cycles among handlers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::imports::{imports_in, module_of};
 use super::source::{Source, sources};
 
-/// The children of `runtime`, by layer. Each may import only its own layer and earlier ones.
-const ORDER: &[&[&str]] = &[
-    &["line_writer"],
-    &["idle"],
-    &["names"],
-    &["catch_up_rate"],
-    &["config"],
-    &["terminal"],
-    &["calls"],
-    &["messages"],
-    &["telemetry"],
-    &["security"],
-    // A transport opens a client's network from the client's options.
-    &["environment", "client"],
-    &["erased"],
-    &["subscription"],
-    &["admin"],
-    &["edge"],
-    &["doctor"],
-    &["http"],
-    &["fix"],
-    &["node"],
-    &["engine"],
+/// The children of these crates, by layer. Each may import only its own layer and earlier ones.
+const ORDERS: &[(&str, &[&[&str]])] = &[
+    (
+        "sdk",
+        &[
+            &["line_writer"],
+            &["idle"],
+            &["names"],
+            &["config"],
+            &["security"],
+            // A transport opens a client's network from the client's options.
+            &["environment", "client"],
+            &["subscription"],
+        ],
+    ),
+    ("monitoring", &[&["doctor"], &["http"]]),
+    (
+        "runtime",
+        &[&["calls"], &["messages"], &["erased"], &["subscription"], &["node"], &["engine"]],
+    ),
 ];
 
 /// Folders of handlers. A handler may not import the folder's `mod.rs`, or a handler that imports it.
@@ -38,7 +35,7 @@ const HANDLERS: &[&str] = &[
     "runtime::node::control::monitor",
     "runtime::node::control::security",
     "runtime::node::control::storage",
-    "runtime::edge::leader",
+    "edge::leader",
 ];
 
 /// Every `crate::` and `super::` path that the file names outside its tests, as an absolute path.
@@ -47,13 +44,16 @@ fn imports(source: &Source) -> Vec<String> {
 }
 
 fn upward_imports(source: &Source) -> Vec<String> {
-    let rank = |folder: &str| ORDER.iter().position(|layer| layer.contains(&folder));
-    let ["runtime", folder, ..] = module_of(source)[..] else { return Vec::new() };
+    let [name, folder, ..] = module_of(source)[..] else { return Vec::new() };
+    let Some((_, order)) = ORDERS.iter().find(|(known, _)| *known == name) else {
+        return Vec::new();
+    };
+    let rank = |folder: &str| order.iter().position(|layer| layer.contains(&folder));
     let Some(own) = rank(folder) else {
         return vec![format!("{}: {folder} has no place in the order", source.path)];
     };
-    // A name that is not a folder is a re-export of `runtime`, which would hide its layer.
-    let allowed = |path: &str| match path.strip_prefix("runtime::") {
+    // A name that is not a folder is a re-export of the crate, which would hide its layer.
+    let allowed = |path: &str| match path.strip_prefix(&format!("{name}::")) {
         Some(rest) => rank(rest.split("::").next().unwrap()).is_some_and(|other| other <= own),
         None => true,
     };
@@ -96,7 +96,7 @@ fn runtime_folders_import_only_lower_folders() {
 
 #[test]
 fn handlers_have_no_import_cycles() {
-    let sources = sources(&["src/monitoring", "src/runtime"]);
+    let sources = sources(&["src/edge", "src/runtime"]);
     for folder in HANDLERS {
         let found = cycles(&sources, folder);
         assert!(found.is_empty(), "import cycles in {folder}:\n{}", found.join("\n"));
@@ -105,11 +105,11 @@ fn handlers_have_no_import_cycles() {
 
 #[test]
 fn upward_imports_and_cycles_are_found() {
-    let admin = |text| upward_imports(&Source::of("src/admin/client.rs", text)).len();
-    assert_eq!(admin("use super::status::Status;\nuse quorate_sdk::names::Endpoint;"), 0);
-    assert_eq!(admin("use crate::{telemetry::counters, node::Node};"), 1);
-    assert_eq!(admin("fn f() -> super::super::node::Node {}"), 1);
-    assert_eq!(admin("use crate::Engine;"), 1);
+    let calls = |text| upward_imports(&Source::of("src/runtime/calls/workers.rs", text)).len();
+    assert_eq!(calls("use super::status::Status;\nuse quorate_sdk::names::Endpoint;"), 0);
+    assert_eq!(calls("use crate::{calls::Call, node::Node};"), 1);
+    assert_eq!(calls("fn f() -> super::super::node::Node {}"), 1);
+    assert_eq!(calls("use crate::Engine;"), 1);
 
     let handlers = |first, second| {
         let files = [Source::of("src/x/a.rs", first), Source::of("src/x/b.rs", second)];
