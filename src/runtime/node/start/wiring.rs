@@ -53,7 +53,8 @@ use crate::node::threads::run_queue::RunQueueWatch;
 use crate::node::threads::slow_batches::slow_batches;
 use crate::node::threads::spawn::Threads;
 use crate::node::threads::{
-    Common, CoreThread, Gathering, SegmentAllocatorThread, SyncThread, SyncWaker, idle_kind,
+    Common, CoreObserver, CoreThread, Gathering, SegmentAllocatorThread, SyncThread, SyncWaker,
+    idle_kind,
 };
 use crate::node::{NodeError, NodeOptions, host};
 use crate::subscription::server::{Links, Server};
@@ -202,11 +203,11 @@ pub(crate) fn wire(
 
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
-    let core_sleep = (idler, SyncWaker::new(bells.gathering.1));
+    let sync_waker = SyncWaker::new(bells.gathering.1);
     let (batches, batch_writer) = slow_batches(settings, Arc::clone(&core_number), wall.reader())
         .map_err(host("starting a thread"))?;
-    let core_thread =
-        CoreThread::new(core_sleep, wall.reader(), batches, &common, &settings.threads);
+    let observer = CoreObserver::new(sync_waker, batches, &common, &settings.threads);
+    let core_thread = CoreThread::new(idler, wall.reader(), observer, &common);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.allocator.1, settings, &common);
     let (keeper_thread, from_keeper) =
@@ -231,8 +232,10 @@ pub(crate) fn wire(
     };
     let (output_threads, output) = output_threads(output.store, bells.output, time, &ended);
     let run_queue = RunQueueWatch::new(Arc::clone(&core_number), shared_cpu);
-    let of_core =
-        (run_queue, SlowMonitor::new(Arc::clone(&core_thread.watch), batch_writer, schema));
+    let of_core = (
+        run_queue,
+        SlowMonitor::new(Arc::clone(&core_thread.observer.watch), batch_writer, schema),
+    );
     let durations = Arc::clone(&sync_thread.durations);
     let control_thread = Box::new(ControlThread {
         group: settings.group.id,

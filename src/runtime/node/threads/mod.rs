@@ -2,6 +2,7 @@
 //! The submodules have the core thread's loop, start the threads, run the output store, and watch the threads.
 
 pub(crate) mod checked_time;
+mod core_observer;
 mod core_thread;
 pub(crate) mod cycle_timer;
 pub(crate) mod disk_activity;
@@ -22,6 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+pub(crate) use self::core_observer::CoreObserver;
 pub(crate) use self::core_thread::{CoreThread, idle_kind};
 use self::cycle_timer::Cycles;
 use self::disk_activity::DiskActivity;

@@ -99,7 +99,7 @@ impl Threads {
         // Nor do those services allocate.
         if !is_built_in {
             let (reserve, supplier) = reserve();
-            core_thread.reserve = Some(reserve);
+            core_thread.observer.reserve = Some(reserve);
             others.push(named("memory").spawn(move || supplier.run())?);
         }
         others.push(named("core").spawn(move || {
@@ -113,7 +113,7 @@ impl Threads {
             let _ = guard.run(Activity::Core, || {
                 let shield = if is_built_in { Ok(Shield::default()) } else { Shield::new() };
                 let shield = shield.expect("cannot start the thread for queries");
-                let watch = Arc::clone(&core_thread.watch);
+                let watch = Arc::clone(&core_thread.observer.watch);
                 query_shield::install(shield, panics, Arc::clone(&watch));
                 watch.watch(|| run_core(&mut core_thread));
             });
