@@ -11,10 +11,13 @@ use core::mem;
 use core::sync::atomic::Ordering::Relaxed;
 
 use crate::core::{Core, Now, Work};
+use quorate_base::frame::FrameHeader;
 use quorate_base::link::CoreToControl;
+use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, Sequence, Timestamp};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_machine::session::State;
 use quorate_transport::stream::network::Network;
 
 /// A period lasts 2^23 ns, about 8 ms.
@@ -24,7 +27,7 @@ const ENTRIES_SHIFT: u32 = 16;
 
 /// The last moment of the 2^30 ns, about a second, that include `time`.
 #[inline(always)]
-pub(super) fn end_of_second(time: Timestamp) -> Timestamp {
+fn end_of_second(time: Timestamp) -> Timestamp {
     Timestamp(time.0 | ((1 << 30) - 1))
 }
 
@@ -44,24 +47,79 @@ pub(crate) struct HashReports {
 
 impl HashReports {
     /// Whether the hash of this entry is the first of its period.
-    pub(super) fn starts_period(&mut self, entry: Sequence, time: Timestamp) -> bool {
+    fn starts_period(&mut self, entry: Sequence, time: Timestamp) -> bool {
         let period = Some((time.0 >> PERIOD_SHIFT) + (entry.0 >> ENTRIES_SHIFT));
         self.first = mem::replace(&mut self.period, period) != period;
         self.first
     }
 }
 
+/// The hashes of one batch.
+pub(super) struct BatchHashes {
+    interval: u64,
+    /// The next entry at the interval.
+    due: Sequence,
+    /// The first entry after this time is hashed too.
+    second_end: Timestamp,
+    at_interval: Option<(Sequence, u64)>,
+    newest: Option<(Sequence, u64)>,
+}
+
+impl BatchHashes {
+    #[inline(always)]
+    pub(super) fn begin(state: &State<impl Service>, interval: u64) -> Self {
+        Self {
+            interval,
+            due: Sequence((state.sequence().0 + 1).next_multiple_of(interval)),
+            second_end: end_of_second(state.time()),
+            at_interval: None,
+            newest: None,
+        }
+    }
+
+    /// The entry after `applied` at which a run must stop for the next hash.
+    #[inline(always)]
+    pub(super) fn run_end(
+        &self,
+        run: &FrameHeader,
+        applied: Sequence,
+        is_planted: impl FnOnce(Mutant) -> bool,
+    ) -> Sequence {
+        if is_planted(Mutant::HashAfterRun) {
+            return run.sequence();
+        }
+        if run.timestamp() > self.second_end { applied.next() } else { self.due }
+    }
+
+    /// Hashes the state if that is due. Returns whether the hash starts a period, which ends the batch.
+    /// A new second is also a new period.
+    #[inline(always)]
+    pub(super) fn take(
+        &mut self,
+        state: &mut State<impl Service>,
+        reports: &mut HashReports,
+    ) -> bool {
+        let sequence = state.sequence();
+        if sequence != self.due && state.time() <= self.second_end {
+            return false;
+        }
+        state.sessions_mut().update_digests();
+        self.newest = Some((sequence, state.state_hash()));
+        if sequence == self.due {
+            self.at_interval = self.newest;
+            self.due.0 += self.interval;
+        }
+        reports.starts_period(sequence, state.time())
+    }
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(always)]
-    pub(super) fn publish_hashes(
-        &mut self,
-        shown: Option<(Sequence, u64)>,
-        newest: Option<(Sequence, u64)>,
-    ) {
-        if let Some((sequence, hash)) = shown {
+    pub(super) fn publish_hashes(&mut self, hashes: &BatchHashes) {
+        if let Some((sequence, hash)) = hashes.at_interval {
             self.show_hash(sequence, hash);
         }
-        if let Some((sequence, hash)) = newest {
+        if let Some((sequence, hash)) = hashes.newest {
             self.share_hash(sequence, hash);
         }
     }

@@ -14,24 +14,24 @@ pub mod output;
 #[cfg(test)]
 mod output_tests;
 mod pause;
+mod progress;
 mod rest;
 mod versions;
 
 use self::batch::{Batch, Timing};
+use self::current_entry::{apply_mixed_run, apply_run};
 use self::hash_reports::HashReports;
 use self::output::OutputTap;
 use self::pause::Pause;
+use self::progress::{Progress, Record};
 use self::rest::Rest;
 use self::versions::Checkpoints;
-use super::cluster::feature_level::raises_level;
 use super::core::{Core, Now, Work};
-use super::leader::cluster_stop::stops_group;
-use quorate_base::frame::expiry::Expiry;
-use quorate_base::frame::{Kind, run};
+use quorate_base::frame::run;
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::link::{CoreToControl, Stage};
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{Applied, Chain, Position, Sequence};
+use quorate_base::types::{Position, Sequence};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_machine::session::{Outcome, Reach, State};
@@ -101,35 +101,24 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.apply_up_to(end, now)
     }
 
+    /// The loop for commands. [`Progress`] has what other entries need, and the end of the batch.
     #[inline(never)]
     fn apply_up_to(&mut self, end: Position, now: Now) -> usize {
         let leads = matches!(self.work, Work::Leader(_));
-        let (mut applied, mut commands) = (0, 0);
-        let (mut at, mut run_start) = (self.applied.0, self.applied.0);
-        let (mut hash, mut shown) = (None, None);
-        let mut session_outcome = None;
-        let (mut set, mut last, mut succession) = (false, None, None);
-        let mut term = self.serving.locals.applied_term;
-        let (version, mut chain) = (self.state.service_version(), Chain::default());
-        let mut pause_at = self.state.next_checkpoint();
-        let interval = self.settings.hash_interval;
-        let mut hash_at = Sequence((self.state.sequence().0 + 1).next_multiple_of(interval));
-        let hash_after = hash_reports::end_of_second(self.state.time());
+        let mut progress = Progress::begin(self);
         let mut outcome = Outcome::None;
         let batch = Batch::begin(&self.applier.timing, self.state.sequence());
-        let mut frames = self.log.frames(at, end);
+        let mut frames = self.log.frames(progress.at, end);
         while let Some((position, header, payload)) = frames.next() {
             let kind = header.kind().expect("only verified frames are applied");
             let frame_end = position.plus(header.frame_span());
             self.clients.make_reply_room(self.state.sessions_mut());
             let (replied, count) = if header.is_run() {
                 let before = self.state.sequence();
-                if applied + (header.sequence().0 - before.0) as usize > APPLY_ENTRIES_MAX {
+                if !progress.has_room_for(header.sequence().0 - before.0) {
                     break;
                 }
-                let stop = if header.timestamp() > hash_after { before.next() } else { hash_at };
-                let through =
-                    if self.planted(Mutant::HashAfterRun) { header.sequence() } else { stop };
+                let through = progress.hashes.run_end(&header, before, |bug| self.planted(bug));
                 let reach = batch.paces(Reach::new(through, self.applier.output.room()));
                 let (state, other) = (&mut self.state, &mut outcome);
                 let replied = if leads && header.is_mixed_run() {
@@ -139,19 +128,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     let reply = |state: &State<S>, session, command, answer| {
                         self.clients.reply(state, session, command, answer);
                     };
-                    current_entry::apply_mixed_run(
-                        state, position, &header, payload, reach, other, reply,
-                    )
+                    apply_mixed_run(state, position, &header, payload, reach, other, reply)
                 } else {
-                    current_entry::apply_run(state, position, &header, payload, reach, other)
+                    apply_run(state, position, &header, payload, reach, other)
                 };
-                at = run::entry_end(position, &header, self.state.sequence()).position;
-                if at < frame_end {
-                    (frames, run_start) = (self.log.frames(position, end), position);
+                progress.at = run::entry_end(position, &header, self.state.sequence()).position;
+                if progress.at < frame_end {
+                    frames = self.log.frames(position, end);
+                    progress.run_start = position;
                 }
                 (replied, self.state.sequence().0 - before.0)
             } else {
-                at = frame_end;
+                progress.at = frame_end;
                 let replied = current_entry::during(
                     position,
                     &header,
@@ -160,130 +148,41 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 );
                 (replied, 1)
             };
-            applied += count as usize;
-            (term, chain) = (header.term(), header.chain());
-            let sequence = self.state.sequence();
-            let is_over = batch.ends_with(sequence);
+            progress.count(&header, count, replied.is_some());
+            let at = progress.at;
+            let is_over = batch.ends_with(self.state.sequence());
             let mark = if self.planted(Mutant::MarkWholeRun) { frame_end } else { at };
-            if self.state.has_collected() && !self.applier.output.append(&self.state, mark, chain) {
-                pause_at = at;
+            if self.state.has_collected()
+                && !self.applier.output.append(&self.state, mark, header.chain())
+            {
+                progress.pause();
             }
-            let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
+            let is_traced = self.stages.reached(Stage::Applied, at, &self.shared);
             if let Some((session, command, answer)) = replied {
-                commands += count;
                 if leads
                     && (at == frame_end || is_over)
                     && let Some(channel) = self.clients.reply(&self.state, session, command, answer)
-                    && chosen
+                    && is_traced
                 {
                     self.stages.replies_in(self.clients.channels.sending_end(channel));
                 }
             } else {
-                commands += count - 1; // only the last one has no reply
-                match outcome {
-                    Outcome::Repeated { .. } => self.counters.duplicates += 1,
-                    Outcome::Refused { .. } => self.counters.gaps_refused += 1,
-                    // Notify the client before the next entry, which may belong to the same session.
-                    Outcome::SessionOpened { .. } | Outcome::SessionsFull { .. } if leads => {
-                        (session_outcome, pause_at) = (Some(outcome), at);
-                    }
-                    _ => {}
+                if let Some(record) = Record::read(kind, payload) {
+                    progress.note_record(self, &record, &batch, now);
+                    // That call needed the whole core, including the log.
+                    frames = self.log.frames(at, end);
                 }
-                if matches!(kind, Kind::GroupSetting | Kind::TermStart)
-                    && (!self.applier.output.note_generation(&self.state, at, chain)
-                        || self.state.service_version() != version)
-                    || self.state.stopped().is_some()
-                {
-                    pause_at = at;
-                }
-                if kind == Kind::TermStart {
-                    succession = self.state.output().lineage().last_succession();
-                    pause_at = if succession.is_some() { at } else { pause_at };
-                }
-                if kind == Kind::GroupSetting
-                    && let Some(expiry) = Expiry::read(payload)
-                {
-                    batch.shorten_step(sequence);
-                    self.applier.last_expiry = sequence;
-                    self.as_leader.turns.note_applied_expiry();
-                    if leads && let Some(channel) = self.clients.channels.find(expiry.session) {
-                        self.clients.settle(channel, &self.state);
-                    }
-                } else if kind == Kind::GroupSetting {
-                    set = true;
-                    last = stops_group(payload).then_some((sequence, term));
-                    if leads && raises_level(payload) {
-                        // Every datagram shows the level, but an idle client would get none.
-                        self.clients.channels.acknowledge_all(now.at);
-                    }
-                    if self.controls_changed() || self.limits_changed() {
-                        pause_at = at; // report each change separately
-                    }
-                }
+                progress.note_outcome(&outcome, leads, &self.state, &mut self.counters);
                 if leads {
                     self.clients.answer(&self.state, &outcome);
                 }
             }
-            // A new second is also a new period, which ends this loop.
-            if sequence == hash_at || self.state.time() > hash_after {
-                self.state.sessions_mut().update_digests();
-                hash = Some((sequence, self.state.state_hash()));
-                if sequence == hash_at {
-                    shown = hash;
-                    hash_at.0 += interval;
-                }
-                if self.applier.hash_reports.starts_period(sequence, self.state.time()) {
-                    break;
-                }
-            }
-            if at >= pause_at || applied == APPLY_ENTRIES_MAX || is_over {
+            let ends_period = progress.hashes.take(&mut self.state, &mut self.applier.hash_reports);
+            if ends_period || progress.is_done() || is_over {
                 break;
             }
         }
-        let slowest_ns = batch.end(&mut self.applier.timing, self.state.sequence());
-        if let Some(ns) = batch.slow_ns() {
-            self.applier.unread_ns = ns;
-            self.note_slow_batch(ns, &batch.slow_steps());
-            self.rest_after(now, slowest_ns);
-        }
-        self.counters.commands_applied += commands;
-        assert!(applied > 0, "committed entries are held until they are applied");
-        self.state.verify(at, chain);
-        if let Some(why) = self.state.stopped() {
-            self.stop_applying(why, now);
-            return applied;
-        }
-        if self.state.service_version() != version {
-            self.version_changed(version);
-        }
-        if let Some(succession) = succession {
-            self.notify_control(CoreToControl::Succeeded(succession));
-        }
-        if set {
-            self.announce_identities();
-        }
-        self.applier.output.commit();
-        self.applied = Applied(if run::is_inner(at) { run_start } else { at });
-        if leads && commands > 0 {
-            self.clients.channels.reply_took(now.time.0.saturating_sub(self.state.time().0));
-        }
-        self.serving.locals.applied_term = term;
-        self.share_applied();
-        self.publish_hashes(shown, hash);
-        if set {
-            self.controls_applied(at);
-            self.limits_applied();
-            self.follow_identities(now);
-            self.record_schema(now);
-        }
-        if let Some((sequence, term)) = last {
-            self.last_entry_applied(at, sequence, term);
-        }
-        if let Some(outcome) = session_outcome {
-            self.on_session_outcome(now, &outcome);
-        }
-        self.open_for_clients(now, at);
-        applied
+        progress.finish(self, &batch, leads, now)
     }
 
     /// Opens the term once its term start is applied. The state then includes every entry of earlier

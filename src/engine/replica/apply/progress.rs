@@ -1,0 +1,241 @@
+//! What one batch has applied so far, and what the core must do about it when the batch ends.
+//!
+//! Everything here is inlined, so that the fields stay in registers in the loop for commands.
+
+use super::APPLY_ENTRIES_MAX;
+use super::batch::Batch;
+use super::hash_reports::BatchHashes;
+use crate::cluster::feature_level::raises_level;
+use crate::core::{Core, Now, Work};
+use crate::counters::Counters;
+use crate::leader::cluster_stop::stops_group;
+use quorate_base::frame::expiry::Expiry;
+use quorate_base::frame::lineage::Succession;
+use quorate_base::frame::{FrameHeader, Kind, run};
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Applied, Chain, Position, Sequence, SessionId, Term};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::{Outcome, State};
+use quorate_transport::stream::network::Network;
+
+/// An entry that concerns the core, and not only the state machine.
+pub(super) enum Record {
+    TermStart,
+    /// Commands of this session have expired.
+    Expiry(SessionId),
+    Setting {
+        stops_cluster: bool,
+        raises_level: bool,
+    },
+}
+
+impl Record {
+    #[inline(always)]
+    pub(super) fn read(kind: Kind, payload: &[u8]) -> Option<Self> {
+        if kind != Kind::GroupSetting {
+            return (kind == Kind::TermStart).then_some(Self::TermStart);
+        }
+        Some(match Expiry::read(payload) {
+            Some(expiry) => Self::Expiry(expiry.session),
+            None => Self::Setting {
+                stops_cluster: stops_group(payload),
+                raises_level: raises_level(payload),
+            },
+        })
+    }
+}
+
+pub(super) struct Progress {
+    /// The end of the last applied entry, which may be inside a run.
+    pub(super) at: Position,
+    /// The start of the last run that was applied in part.
+    pub(super) run_start: Position,
+    pub(super) hashes: BatchHashes,
+    entries: usize,
+    commands: u64,
+    /// The term and the checksum chain of the last frame.
+    term: Term,
+    chain: Chain,
+    /// The batch ends when it reaches this position.
+    pause_at: Position,
+    /// The service version before the batch.
+    service_version: u32,
+    has_setting: bool,
+    /// The entry that stops the cluster, if it is the batch's last setting.
+    cluster_stop: Option<(Sequence, Term)>,
+    succession: Option<Succession>,
+    /// A session that was opened or refused, whose client waits to hear it.
+    session_outcome: Option<Outcome>,
+}
+
+impl Progress {
+    #[inline(always)]
+    pub(super) fn begin(core: &Core<impl Network, impl SegmentMemory, impl Service>) -> Self {
+        Self {
+            at: core.applied.0,
+            run_start: core.applied.0,
+            hashes: BatchHashes::begin(&core.state, core.settings.hash_interval),
+            entries: 0,
+            commands: 0,
+            term: core.serving.locals.applied_term,
+            chain: Chain::default(),
+            pause_at: core.state.next_checkpoint(),
+            service_version: core.state.service_version(),
+            has_setting: false,
+            cluster_stop: None,
+            succession: None,
+            session_outcome: None,
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn has_room_for(&self, entries: u64) -> bool {
+        self.entries + entries as usize <= APPLY_ENTRIES_MAX
+    }
+
+    /// Counts `entries` of one frame. Only the last of them can lack a reply, and is then no command.
+    #[inline(always)]
+    pub(super) fn count(&mut self, header: &FrameHeader, entries: u64, has_reply: bool) {
+        self.entries += entries as usize;
+        self.commands += entries - u64::from(!has_reply);
+        self.term = header.term();
+        self.chain = header.chain();
+    }
+
+    /// Ends the batch with the current entry.
+    #[inline(always)]
+    pub(super) fn pause(&mut self) {
+        self.pause_at = self.at;
+    }
+
+    #[inline(always)]
+    pub(super) fn is_done(&self) -> bool {
+        self.at >= self.pause_at || self.entries == APPLY_ENTRIES_MAX
+    }
+
+    /// Notes the outcome of an entry that has no reply.
+    #[inline(always)]
+    pub(super) fn note_outcome(
+        &mut self,
+        outcome: &Outcome,
+        leads: bool,
+        state: &State<impl Service>,
+        counters: &mut Counters,
+    ) {
+        match outcome {
+            Outcome::Repeated { .. } => counters.duplicates += 1,
+            Outcome::Refused { .. } => counters.gaps_refused += 1,
+            // Notify the client before the next entry, which may belong to the same session.
+            Outcome::SessionOpened { .. } | Outcome::SessionsFull { .. } if leads => {
+                self.session_outcome = Some(*outcome);
+                self.pause();
+            }
+            _ => {}
+        }
+        if state.stopped().is_some() {
+            self.pause();
+        }
+    }
+
+    /// Notes a record that the state machine has just applied.
+    #[inline(always)]
+    pub(super) fn note_record(
+        &mut self,
+        core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
+        record: &Record,
+        batch: &Batch,
+        now: Now,
+    ) {
+        let leads = matches!(core.work, Work::Leader(_));
+        let sequence = core.state.sequence();
+        if !core.applier.output.note_generation(&core.state, self.at, self.chain)
+            || core.state.service_version() != self.service_version
+        {
+            self.pause();
+        }
+        match *record {
+            Record::TermStart => {
+                self.succession = core.state.output().lineage().last_succession();
+                if self.succession.is_some() {
+                    self.pause();
+                }
+            }
+            Record::Expiry(session) => {
+                batch.shorten_step(sequence);
+                core.applier.last_expiry = sequence;
+                core.as_leader.turns.note_applied_expiry();
+                if leads && let Some(channel) = core.clients.channels.find(session) {
+                    core.clients.settle(channel, &core.state);
+                }
+            }
+            Record::Setting { stops_cluster, raises_level } => {
+                self.has_setting = true;
+                self.cluster_stop = stops_cluster.then_some((sequence, self.term));
+                if leads && raises_level {
+                    // Every datagram shows the level, but an idle client would get none.
+                    core.clients.channels.acknowledge_all(now.at);
+                }
+                // Each change is reported separately.
+                if core.controls_changed() || core.limits_changed() {
+                    self.pause();
+                }
+            }
+        }
+    }
+
+    /// Publishes the batch. Returns the number of its entries.
+    #[inline(always)]
+    pub(super) fn finish(
+        self,
+        core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
+        batch: &Batch,
+        leads: bool,
+        now: Now,
+    ) -> usize {
+        let slowest_ns = batch.end(&mut core.applier.timing, core.state.sequence());
+        if let Some(ns) = batch.slow_ns() {
+            core.applier.unread_ns = ns;
+            core.note_slow_batch(ns, &batch.slow_steps());
+            core.rest_after(now, slowest_ns);
+        }
+        core.counters.commands_applied += self.commands;
+        assert!(self.entries > 0, "committed entries are held until they are applied");
+        core.state.verify(self.at, self.chain);
+        if let Some(why) = core.state.stopped() {
+            core.stop_applying(why, now);
+            return self.entries;
+        }
+        if core.state.service_version() != self.service_version {
+            core.version_changed(self.service_version);
+        }
+        if let Some(succession) = self.succession {
+            core.notify_control(CoreToControl::Succeeded(succession));
+        }
+        if self.has_setting {
+            core.announce_identities();
+        }
+        core.applier.output.commit();
+        core.applied = Applied(if run::is_inner(self.at) { self.run_start } else { self.at });
+        if leads && self.commands > 0 {
+            core.clients.channels.reply_took(now.time.0.saturating_sub(core.state.time().0));
+        }
+        core.serving.locals.applied_term = self.term;
+        core.share_applied();
+        core.publish_hashes(&self.hashes);
+        if self.has_setting {
+            core.controls_applied(self.at);
+            core.limits_applied();
+            core.follow_identities(now);
+            core.record_schema(now);
+        }
+        if let Some((sequence, term)) = self.cluster_stop {
+            core.last_entry_applied(self.at, sequence, term);
+        }
+        if let Some(outcome) = self.session_outcome {
+            core.on_session_outcome(now, &outcome);
+        }
+        core.open_for_clients(now, self.at);
+        self.entries
+    }
+}
