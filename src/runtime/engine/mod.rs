@@ -51,6 +51,8 @@ use quorate_sdk::environment::{Environment, Host, Transport};
 
 /// Maximum number of unread events in [`Engine::events`]. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;
+/// How often a single node chooses its ports, if other sockets keep taking them.
+const PORT_CHOICES_MAX: u32 = 5;
 /// How long a new client looks for the leader, ns.
 const CONNECT_NS: u64 = 10 * Nanos::SECOND;
 
@@ -301,14 +303,22 @@ impl<E: Environment> EngineBuilder<E> {
         application: Application,
         watch: Option<Watch>,
     ) -> Result<Engine<E>, EngineError> {
-        let Self { environment, start } = self;
-        let mut settings = match &start.base {
-            Base::Folder(folder) => {
-                single_node::settings(folder, &environment, &start, application.service.name())?
-            }
-            Base::Node(layers) => start.lay(layers.clone()).check().map_err(EngineError::Config)?,
+        let Self { environment, mut start } = self;
+        let modules = std::mem::take(&mut start.modules);
+        let service = application.service.name().to_owned();
+        let load = || {
+            let mut settings = match &start.base {
+                Base::Folder(folder) => {
+                    single_node::settings(folder, &environment, &start, &service)?
+                }
+                Base::Node(layers) => {
+                    start.lay(layers.clone()).check().map_err(EngineError::Config)?
+                }
+            };
+            settings.small_event_queue = start.small_event_queue;
+            Ok(settings)
         };
-        settings.small_event_queue = start.small_event_queue;
+        let mut settings = load()?;
         if settings.group.drill.is_some() {
             // The program would receive the service's events, and run the locations' modules.
             let error = io::Error::other("group.drill is set; use the subcommand `node`");
@@ -325,7 +335,7 @@ impl<E: Environment> EngineBuilder<E> {
             quiet: !start.stderr,
             listener: Some(listener),
             outlet: Some(outlet),
-            modules: start.modules,
+            modules,
             ..NodeOptions::default()
         };
         let mut launcher = Launcher::new(settings.clone(), application, options, watch.is_some());
@@ -334,12 +344,23 @@ impl<E: Environment> EngineBuilder<E> {
             launcher.handles.cleanup = Some(Cleanup::All);
         }
         let messenger = launcher.handles.messages.messenger.clone();
-        let node = Supervisor::start(
-            &environment,
-            launcher,
-            watch.unwrap_or_else(|| Box::new(|_, node| node.wait())),
-        );
-        let node = Some(node.map_err(EngineError::Node)?);
+        let start_node = || {
+            let mut choices = 1;
+            loop {
+                match (launcher.start(&environment), &start.base) {
+                    (Ok(node), _) => return Ok((launcher, node)),
+                    (Err(error), Base::Folder(folder))
+                        if choices < PORT_CHOICES_MAX
+                            && single_node::has_lost_its_port(folder, &settings, &error) => {}
+                    (Err(error), _) => return Err(EngineError::Node(error)),
+                }
+                choices += 1;
+                settings = load()?;
+                launcher.settings = settings.clone();
+            }
+        };
+        let watch = watch.unwrap_or_else(|| Box::new(|_, node| node.wait()));
+        let node = Some(Supervisor::start(start_node, watch)?);
         let (asker, reader) = (Mutex::new(None), Mutex::new(None));
         Ok(Engine { node, environment, settings, events, service_events, messenger, asker, reader })
     }

@@ -7,9 +7,11 @@ use std::path::Path;
 use super::{EngineError, StartOptions};
 use crate::erased::AnyEnvironment;
 use crate::node::NodeError;
+use crate::node::control::SourceError;
 use quorate_base::types::GroupId;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::ownership::Owner;
+use quorate_io::net::error::NetworkError;
 use quorate_journal::Disk;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 use quorate_sdk::config::{
@@ -108,12 +110,7 @@ fn reopen(
     start: &StartOptions,
 ) -> Result<Settings, EngineError> {
     let settings = check(file, text, start)?;
-    let fixed = settings.effective().iter().any(|(name, assigned)| {
-        let of_file = |origin: &Origin| matches!(origin, Origin::File { path, .. } if path == file);
-        ["members.0.data", "members.0.control"].contains(&&**name)
-            && assigned.as_ref().is_none_or(|assigned| !of_file(&assigned.origin))
-    });
-    if fixed || settings.members.len() > 1 {
+    if has_fixed_addresses(&settings, file) {
         return Ok(settings);
     }
     let last = BootstrapMember { data: settings.own().data, control: settings.own().control };
@@ -128,6 +125,32 @@ fn reopen(
     let settings = check(file, &text, start)?;
     write_whole(file, &text).map_err(at(file))?;
     Ok(settings)
+}
+
+/// Whether the program has set the node's addresses, or other members know them.
+fn has_fixed_addresses(settings: &Settings, file: &Path) -> bool {
+    let is_set = settings.effective().iter().any(|(name, assigned)| {
+        let of_file = |origin: &Origin| matches!(origin, Origin::File { path, .. } if path == file);
+        ["members.0.data", "members.0.control"].contains(&&**name)
+            && assigned.as_ref().is_none_or(|assigned| !of_file(&assigned.origin))
+    });
+    is_set || settings.members.len() > 1
+}
+
+/// Whether a start has failed only because of a port that [`settings`] has chosen. Such a port is
+/// free between the choice and the start, so any socket on the host may get it.
+pub(super) fn has_lost_its_port(folder: &Path, settings: &Settings, error: &NodeError) -> bool {
+    let is_taken = match error {
+        NodeError::Network(NetworkError::PortTaken { address, .. }) => {
+            *address == settings.own().data
+        }
+        NodeError::Control(SourceError::Control { error, .. }) => {
+            error.kind() == ErrorKind::AddrInUse
+        }
+        _ => false,
+    };
+    let file = std::path::absolute(folder.join(ENGINE_FILE));
+    is_taken && file.is_ok_and(|file| !has_fixed_addresses(settings, &file))
 }
 
 /// Writes a file atomically and durably.

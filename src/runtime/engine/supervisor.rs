@@ -8,6 +8,7 @@ use std::thread;
 
 use crossbeam_channel::{Receiver, bounded};
 
+use super::EngineError;
 use crate::erased::AnyEnvironment;
 use crate::node::control::Ended;
 use crate::node::start::restart_loop::Launcher;
@@ -37,12 +38,11 @@ pub(super) fn restarting(environment: Box<dyn AnyEnvironment + Send>) -> Watch {
 }
 
 impl Supervisor {
-    /// Starts the node on the calling thread, and hands it to `watch` on a new one.
+    /// Calls `start` on the calling thread, and hands its node to `watch` on a new one.
     pub(super) fn start(
-        environment: &dyn AnyEnvironment,
-        mut launcher: Launcher,
+        start: impl FnOnce() -> Result<(Launcher, Node), EngineError>,
         watch: Watch,
-    ) -> Result<Self, NodeError> {
+    ) -> Result<Self, EngineError> {
         // The thread comes first, so that a failure to create it leaves no node running.
         let ended = Arc::<OnceLock<Ended>>::default();
         let result = Arc::clone(&ended);
@@ -53,10 +53,10 @@ impl Supervisor {
             let ended = catch_unwind(AssertUnwindSafe(move || watch(&mut launcher, node)));
             result.get_or_init(|| ended.unwrap_or(Ended::Halted));
         });
-        thread
-            .map_err(|error: io::Error| NodeError::Host { action: "starting a thread", error })?;
+        let action = "starting a thread";
+        thread.map_err(|error: io::Error| EngineError::Node(NodeError::Host { action, error }))?;
 
-        let node = launcher.start(environment)?;
+        let (mut launcher, node) = start()?;
         let (shared, events) = (node.shared(), node.events());
         launcher.handles.shared = Some(Arc::clone(&shared));
         let stop = Arc::clone(&launcher.options.stop);

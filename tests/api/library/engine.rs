@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use quorate::Engine;
@@ -14,14 +14,17 @@ use quorate::admin::MemberChange;
 use quorate::client::{Outcome, Refusal};
 use quorate::conformance;
 use quorate::control::event::Event;
-use quorate::environment::{Environment, InMemory, InProcess};
+use quorate::environment::{Environment, Host, InMemory, InProcess, Transport};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::memory::hot_tier::told_tier;
 use quorate::io::process::cpu::thread_time_ns;
-use quorate::link::ThreadOf;
-use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
+use quorate::link::{ThreadOf, Wake};
+use quorate::runtime::config::{
+    Bootstrap, BootstrapMember, ConfigBuilder, Settings, TransportKind,
+};
 use quorate::runtime::{
-    Ended, EngineBuilder, EngineError, ExecuteError, UdpClient, ask, ask_value,
+    ConnectError, ConnectOptions, Ended, EngineBuilder, EngineError, ExecuteError, NodeError,
+    UdpClient, ask, ask_value,
 };
 use quorate::service::hash::Fingerprint;
 use quorate::service::{CloseReason, Context, Rejection, Reply, Role, Service};
@@ -494,6 +497,64 @@ fn a_port_that_was_taken_in_the_meantime_is_exchanged() {
     let file = folder.0.path().join("engine.toml");
     let told = ConfigBuilder::new().file(&file).check().unwrap();
     assert_eq!(told.own(), engine.settings().own(), "tools read it there");
+}
+
+/// The host's transport, on which another socket takes a port right after its first choice.
+struct Contested {
+    port: fn(&BootstrapMember) -> SocketAddr,
+    other: OnceLock<UdpSocket>,
+}
+
+impl Transport for Contested {
+    type Network = <Host as Transport>::Network;
+    type Control = <Host as Transport>::Control;
+
+    fn network(
+        &self,
+        settings: &Settings,
+        wake: Arc<dyn Wake>,
+    ) -> Result<Self::Network, NodeError> {
+        Host.network(settings, wake)
+    }
+    fn control(
+        &self,
+        settings: &Settings,
+        wake: Arc<dyn Wake>,
+    ) -> Result<Self::Control, NodeError> {
+        Host.control(settings, wake)
+    }
+    fn client(
+        &self,
+        options: &ConnectOptions,
+        wake: Arc<dyn Wake>,
+    ) -> Result<Self::Network, ConnectError> {
+        Host.client(options, wake)
+    }
+    fn addresses(&self, last: Option<BootstrapMember>) -> io::Result<BootstrapMember> {
+        loop {
+            let chosen = Host.addresses(last)?;
+            if self.other.get().is_some() {
+                return Ok(chosen);
+            }
+            if let Ok(socket) = UdpSocket::bind((self.port)(&chosen)) {
+                self.other.set(socket).unwrap();
+                return Ok(chosen);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_port_that_is_taken_during_the_start_is_exchanged() {
+    let ports: [fn(&BootstrapMember) -> SocketAddr; 2] = [|it| it.data, |it| it.control];
+    for port in ports {
+        let folder = Folder::new();
+        let transport = Contested { port, other: OnceLock::new() };
+        let engine = folder.builder().environment((transport, Host)).open(Sum::default()).unwrap();
+        add(&engine, 3).unwrap();
+        let stored = ConfigBuilder::new().file(&folder.0.path().join("engine.toml"));
+        assert_eq!(stored.check().unwrap().own(), engine.settings().own());
+    }
 }
 
 #[test]
