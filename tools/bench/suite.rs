@@ -193,7 +193,7 @@ impl SuiteArgs {
             self.exchange.clone().or_else(|| beside.into_iter().find(|path| path.is_file()));
         found.ok_or_else(|| {
             Failure::usage(
-                "the program `exchange` was not found; run `cargo build --release --example exchange`, \
+                "the program `exchange` was not found; run `cargo build --release -p quorate --example exchange`, \
                  pass --exchange, or leave it out of --parts",
             )
         })
