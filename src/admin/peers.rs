@@ -1,6 +1,7 @@
 //! The member list as a command-line tool sees it: from the running node, or from the settings.
 
 use core::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::client::AdminClient;
@@ -10,6 +11,7 @@ use quorate_base::types::NodeId;
 use quorate_sdk::config::{MemberSettings, Settings};
 use quorate_sdk::names::{Endpoint, Names};
 use quorate_sdk::security::certificates::members::RunningMembers;
+use quorate_sdk::security::certificates::{CertificateFileError, Trust};
 
 /// How long [`resolve`] starts new waits for slow DNS lookups.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,6 +68,13 @@ pub fn of_running_node(settings: &Settings) -> Option<Vec<Peer>> {
     members.filter(|member| !member.is_removed()).map(Peer::parse).collect()
 }
 
+/// The trust file for the certificate at `path`, with the DNS names of the running node's members, or
+/// else of the configured ones.
+pub fn trust_text(path: &Path, settings: &Settings) -> Result<String, CertificateFileError> {
+    let members = of_running_node(settings).unwrap_or_else(|| configured(settings));
+    Trust::text_with_hosts(path, settings.group.id, &Peer::hosts(&members))
+}
+
 /// Looks up the members' DNS names in parallel. A name that fails leaves its addresses unspecified.
 pub fn resolve(settings: &Settings, members: &mut [Peer]) {
     let mut names = Names::new(settings.family(), None);
@@ -91,6 +100,7 @@ pub fn resolve(settings: &Settings, members: &mut [Peer]) {
     }
 }
 
+// Only the released method `Trust::text_with_members` reads this.
 inventory::submit! {
     RunningMembers(|settings| of_running_node(settings).map(|members| Peer::hosts(&members)))
 }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
+use quorate_admin::peers;
 use quorate_admin::protocol::Request;
 use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
@@ -16,7 +17,6 @@ use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::Settings;
 use quorate_sdk::config::inherit::data_addresses;
-use quorate_sdk::security::certificates::Trust;
 use quorate_sdk::security::credential::Credential;
 use quorate_sdk::security::key_file::{read_keys, write_public, write_secret};
 use quorate_transport::auth::keys::{KeyKind, Keyring};
@@ -65,7 +65,7 @@ fn write_all(settings: &Settings, dir: &Path, text: &str, name: Option<IdentityN
     let keys = keys.transpose().map_err(Failure::refused)?;
     let key = keys.as_ref().map(Keyring::client_text);
     let certificate = settings.keys.certificate.as_ref().filter(|_| settings.subscription().tls);
-    let trust = certificate.map(|own| Trust::text_with_members(own, settings));
+    let trust = certificate.map(|own| peers::trust_text(own, settings));
     let trust = trust.transpose().map_err(Failure::refused)?;
     let credential = name.map(|name| format!("{name}.credential"));
     let text = with_own_keys(text, &dir.join(CLIENT_FILE), credential.as_deref())?;

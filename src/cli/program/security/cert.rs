@@ -5,6 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use quorate_admin::peers;
 use quorate_admin::protocol::Request;
 use quorate_admin::protocol::views::{RecordKeys, read_or_default};
 use quorate_base::frame::locations::{RecordId, is_id};
@@ -15,7 +16,7 @@ use quorate_data::flags::ConfigFlags;
 use quorate_edge::api::admin::location_order;
 use quorate_edge::guard::GuardKey;
 use quorate_sdk::config::Settings;
-use quorate_sdk::security::certificates::{Authority, Trust, trusted, write_certificates};
+use quorate_sdk::security::certificates::{Authority, trusted, write_certificates};
 use quorate_sdk::security::key_file::{write_public, write_secret};
 use serde_json::Map;
 
@@ -122,7 +123,7 @@ fn trust(target: &Target, to: &Path) -> Result<String, Failure> {
                 "keys.certificate is not set; the trusted authorities are read from it",
             )
         })?;
-        Trust::text_with_members(own, settings).map_err(Failure::refused)?
+        peers::trust_text(own, settings).map_err(Failure::refused)?
     } else {
         target.export(&Request::ExportTrust)?.unwrap_or_default()
     };

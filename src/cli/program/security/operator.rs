@@ -11,6 +11,7 @@ use quorate_admin::operator_file::OperatorFile;
 use quorate_admin::operators::{
     LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash,
 };
+use quorate_admin::peers;
 use quorate_admin::protocol::{Refusal, Request, Route};
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
@@ -21,7 +22,6 @@ use quorate_io::disk::ownership::Owner;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_sdk::config::Settings;
-use quorate_sdk::security::certificates::Trust;
 use quorate_sdk::security::key_file::behind_links;
 use quorate_sdk::security::key_file::{draw_secret, write_secret};
 use serde_json::json;
@@ -221,7 +221,7 @@ fn issue(args: &Issue, settings: &Settings, roster: &mut Roster) -> Result<Strin
         return Err(Failure::refused(format!("the limit of {OPERATORS_MAX} operators is reached")));
     }
     let certificate = settings.keys.certificate.as_ref();
-    let trust = certificate.map(|own| Trust::text_with_members(own, settings)).transpose();
+    let trust = certificate.map(|own| peers::trust_text(own, settings)).transpose();
     let trust = trust.map_err(Failure::refused)?.unwrap_or_default();
     let secret = hex::encode(draw_secret().map_err(Failure::failed)?);
     let operator = Operator { name, role, hash: hash(&secret) };
