@@ -48,6 +48,9 @@ pub struct MemberRow {
     /// The highest feature level that the member's release supports.
     pub feature_level: Option<u64>,
     pub problems: Vec<String>,
+    /// The same without the texts of errors, which may name files. `None` if there is no such text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problems_without_causes: Option<Vec<String>>,
     /// Whether `quorate health --synced` would pass, apart from its trial write.
     pub synced: Option<bool>,
     pub restart: Option<Restart>,
@@ -158,6 +161,7 @@ impl Context<'_> {
         if seen.feature_level.is_some() && seen.feature_level < self.feature_level {
             row.problems.push("runs an older release".to_owned());
         }
+        row.problems_without_causes = seen.status.and_then(|it| without_causes(&row.problems, it));
         row
     }
 
@@ -218,6 +222,21 @@ impl Context<'_> {
     }
 }
 
+fn snapshot_problem(status: &Status) -> Option<String> {
+    status.snapshot.failure.as_ref().map(|why| format!("snapshot failed: {why}"))
+}
+
+fn without_causes(problems: &[String], status: &Status) -> Option<Vec<String>> {
+    let snapshot = snapshot_problem(status);
+    let restart = status.restart.as_ref().and_then(|it| it.failure.as_ref());
+    let shown = problems.iter().map(|problem| match Some(problem) {
+        it if it == snapshot.as_ref() => "snapshot failed".to_owned(),
+        it if it == restart => "the last start or new build failed".to_owned(),
+        _ => problem.clone(),
+    });
+    Some(shown.collect()).filter(|shown: &Vec<_>| shown != problems)
+}
+
 /// The problems that a node reports about itself.
 fn problems(status: &Status, now: Timestamp) -> Vec<String> {
     let when = |holds: bool, text: &str| holds.then(|| text.to_owned());
@@ -244,7 +263,7 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
         (flawed > 0).then(|| format!("corrupt files: {flawed}")),
         (missing > 0).then(|| format!("missing output messages: {missing}")),
         (lost > 0).then(|| format!("lost output messages: {lost}")),
-        status.snapshot.failure.as_ref().map(|why| format!("snapshot failed: {why}")),
+        snapshot_problem(status),
         status.clock.skew_ms.map(|ms| format!("clock is off by {ms:+} ms")),
         when(status.keys.encryption == "between_nodes", "client traffic is not encrypted yet"),
         expiry,
@@ -289,6 +308,20 @@ mod tests {
 
     fn table(own: &Status, members: &[Observation<'_>]) -> GroupStatus {
         GroupStatus::new(own, true, members, "2030-01-01T00:00:00Z".parse().unwrap())
+    }
+
+    #[test]
+    fn errors_are_left_out_whatever_their_words() {
+        let mut status = Status::default();
+        let other = "corrupt files: 2".to_owned();
+        assert_eq!(without_causes(std::slice::from_ref(&other), &status), None);
+        let restart = "cannot open /data/y".to_owned();
+        status.snapshot.failure = Some("/data/x: full".to_owned());
+        status.restart = Some(Restart { failure: Some(restart.clone()), ..Restart::default() });
+        let problems = [snapshot_problem(&status).unwrap(), other, restart];
+        let expected =
+            ["snapshot failed", "corrupt files: 2", "the last start or new build failed"];
+        assert_eq!(without_causes(&problems, &status).unwrap(), expected);
     }
 
     #[test]

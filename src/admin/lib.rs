@@ -15,6 +15,7 @@ pub mod calls;
 pub mod catch_up_rate;
 pub mod channel;
 pub mod client;
+mod counted;
 #[cfg(feature = "main")]
 pub mod deadline;
 pub mod fix_sessions;

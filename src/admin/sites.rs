@@ -4,36 +4,40 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One site, as a node sees it.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Site {
-    /// The site's name.
-    pub name: String,
-    /// `active` or `standby`. During a switch, the target is `activating`, and a site that still
-    /// votes is `deactivating`.
-    pub state: String,
-    /// The site's nodes.
-    pub members: Vec<u16>,
-    /// The members that vote.
-    pub voters: Vec<u16>,
-    /// The members that answer.
-    pub reachable: Vec<u16>,
-    /// The members that vote while the site is active, can write to disk, and lag by at most a second.
-    pub current: Vec<u16>,
-    /// Reachable members whose log ends in another generation.
-    pub other_history: Vec<u16>,
-    /// Whether `current` is a majority of the members that vote while the site is active, and
-    /// one of them hears enough members to lead.
-    /// Metric by `site`: `quorate_site_ready`.
-    pub ready: bool,
-    /// The entries that the site's most advanced member lacks, or null if that is unknown.
-    /// Metric by `site`: `quorate_site_lag_entries`.
-    pub lag_entries: Option<u64>,
-    /// The age of the oldest of those entries, or null if that is unknown.
-    /// Metric by `site`: `quorate_site_lag_seconds`.
-    pub lag_seconds: Option<f64>,
+use crate::counted::counted;
+
+counted! {
+    /// One site, as a node sees it.
+    #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct Site {
+        /// The site's name.
+        pub name: String,
+        /// `active` or `standby`. During a switch, the target is `activating`, and a site that still
+        /// votes is `deactivating`.
+        pub state: String,
+        /// The site's nodes.
+        pub members: Vec<u16>,
+        /// The members that vote.
+        pub voters: Vec<u16>,
+        /// The members that answer.
+        pub reachable: Vec<u16>,
+        /// The members that vote while the site is active, can write to disk, and lag by at most a second.
+        pub current: Vec<u16>,
+        /// Reachable members whose log ends in another generation.
+        pub other_history: Vec<u16>,
+        /// Whether `current` is a majority of the members that vote while the site is active, and
+        /// one of them hears enough members to lead.
+        /// Metric by `site`: `quorate_site_ready`.
+        pub ready: bool,
+        /// The entries that the site's most advanced member lacks, or null if that is unknown.
+        /// Metric by `site`: `quorate_site_lag_entries`.
+        pub lag_entries: Option<u64>,
+        /// The age of the oldest of those entries, or null if that is unknown.
+        /// Metric by `site`: `quorate_site_lag_seconds`.
+        pub lag_seconds: Option<f64>,
+    }
 }
 
 impl Site {

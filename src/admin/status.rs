@@ -4,6 +4,7 @@
 //! Fields serialize in declaration order, and scripts rely on their names. Keys that an older node does not send take their
 //! defaults, so `output_history`, `health`, `upgrade` and `clock.sync` may be `None`.
 
+use crate::counted::counted;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
@@ -25,7 +26,7 @@ macro_rules! objects {
     ($(
         $(#[$about:meta])*
         struct $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* }
-    )*) => {$(
+    )*) => {$(counted! {
         $(#[$about])*
         #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
         #[serde(default)]
@@ -33,113 +34,115 @@ macro_rules! objects {
         pub struct $name {
             $($(#[$attribute])* pub $field: $type,)*
         }
-    )*};
+    })*};
 }
 
-/// The status of a running node.
-#[derive(Clone, PartialEq, Debug, Default, Serialize)]
-#[non_exhaustive]
-pub struct Status {
-    #[serde(flatten)]
-    pub identity: Identity,
-    /// `leader`, `follower`, or `none` while the node waits for an election or has diverged.
-    pub role: Role,
-    /// The current generation.
-    pub generation: String,
-    /// The current term. Metric: `quorate_term`.
-    pub term: u64,
-    /// The target of the running leadership transfer.
-    pub handing_to: Option<u16>,
-    /// `voter`, `observer`, `provisional` (may have lost acknowledged entries), `stateless` (has no stored state),
-    /// `diverged` or `removed`.
-    pub standing: VoterStatus,
-    /// The current durability levels.
-    pub durability: Durability,
-    /// The last applied entry. Metric: `quorate_applied_sequence`.
-    pub sequence: u64,
-    /// Positions in the log.
-    pub positions: Positions,
-    /// The last computed state hash.
-    pub state_hash: String,
-    /// The members that respond.
-    pub present: Vec<u16>,
-    /// One object for each site.
-    pub sites: Vec<Site>,
-    /// The page of counters, which describes its own layout: see `counters::describe`.
-    #[serde(flatten)]
-    pub counters: Map<String, Value>,
-    /// Datagrams dropped at the control port, by reason.
-    pub control_dropped: ControlDropped,
-    /// The leader's id, or null if none is heard.
-    pub leader: Option<u16>,
-    /// On a leader, whether it hears a quorum. Elsewhere, whether the node hears a leader.
-    /// Metric: `quorate_has_quorum`.
-    pub quorum: bool,
-    /// When `quorum`, `leader` or `term` last changed.
-    pub since: String,
-    /// How long ago that was.
-    pub since_ms: u64,
-    /// The result of the last leadership transfer.
-    pub last_transfer: Option<String>,
-    /// The event that reported a diverged log, if there was one. The text output then starts with `DIVERGED`.
-    pub diverged: Option<Divergence>,
-    /// The running members that do not share this node's history.
-    pub histories: Histories,
-    /// The entry before which applying is paused. The key is present only during a pause.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub paused_before: Option<String>,
-    /// The state of snapshots.
-    pub snapshot: Snapshots,
-    /// Transfers of the log and of snapshots between nodes.
-    pub catch_up: CatchUp,
-    /// What the node keeps of its log.
-    pub retention: Retention,
-    /// The resident memory of the process. Metric: `quorate_resident_memory_bytes`.
-    pub memory_bytes: Option<u64>,
-    /// The disk of the data directory.
-    pub disk: Disk,
-    /// The outputs to which the node writes its events.
-    pub event_outputs: EventOutputs,
-    /// The wall clock.
-    pub clock: Clock,
-    /// The cluster settings that `quorate set` changes.
-    pub controls: Controls,
-    /// The service version.
-    pub service_version: ServiceVersion,
-    /// The progress of `quorate stop --cluster`.
-    pub group_stop: GroupStop,
-    /// The progress of `quorate restart`.
-    pub restart: Option<Restart>,
-    /// The background search for corruption.
-    pub scrub: Scrub,
-    /// The keys and the certificate.
-    pub keys: Keys,
-    /// The server of the output streams. Null without an output port.
-    pub subscribers: Option<Subscribers>,
-    /// Whether the node stores every output message within its retention.
-    pub output_history: Option<OutputHistory>,
-    /// On a leader, how it sends the log to each member.
-    pub member_transports: Vec<MemberTransport>,
-    /// The data socket's last send error.
-    pub send_error: Option<String>,
-    /// Elections since the node started.
-    pub elections: Elections,
-    /// The histograms of the metrics page, since the node started.
-    pub latency: Latency,
-    /// The answers of `/healthz` and `/readyz`.
-    pub health: Option<Health>,
-    /// The progress of an upgrade.
-    pub upgrade: Option<Upgrade>,
-    /// The session names that need an operator's attention.
-    pub session_names: SessionNames,
-    /// The commands and queries that took 100 ms or more (Q-1506).
-    pub slow_requests: SlowRequests,
-    /// The limits that can be raised.
-    pub capacities: Vec<Capacity>,
-    /// A message for each location whose recorded commit this node cannot check out. Absent if there is none.
-    /// Their number: `quorate_locations_without_code`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub missing_code: Vec<String>,
+counted! {
+    /// The status of a running node.
+    #[derive(Clone, PartialEq, Debug, Default, Serialize)]
+    #[non_exhaustive]
+    pub struct Status {
+        #[serde(flatten)]
+        pub identity: Identity,
+        /// `leader`, `follower`, or `none` while the node waits for an election or has diverged.
+        pub role: Role,
+        /// The current generation.
+        pub generation: String,
+        /// The current term. Metric: `quorate_term`.
+        pub term: u64,
+        /// The target of the running leadership transfer.
+        pub handing_to: Option<u16>,
+        /// `voter`, `observer`, `provisional` (may have lost acknowledged entries), `stateless` (has no stored state),
+        /// `diverged` or `removed`.
+        pub standing: VoterStatus,
+        /// The current durability levels.
+        pub durability: Durability,
+        /// The last applied entry. Metric: `quorate_applied_sequence`.
+        pub sequence: u64,
+        /// Positions in the log.
+        pub positions: Positions,
+        /// The last computed state hash.
+        pub state_hash: String,
+        /// The members that respond.
+        pub present: Vec<u16>,
+        /// One object for each site.
+        pub sites: Vec<Site>,
+        /// The page of counters, which describes its own layout: see `counters::describe`.
+        #[serde(flatten)]
+        pub counters: Map<String, Value>,
+        /// Datagrams dropped at the control port, by reason.
+        pub control_dropped: ControlDropped,
+        /// The leader's id, or null if none is heard.
+        pub leader: Option<u16>,
+        /// On a leader, whether it hears a quorum. Elsewhere, whether the node hears a leader.
+        /// Metric: `quorate_has_quorum`.
+        pub quorum: bool,
+        /// When `quorum`, `leader` or `term` last changed.
+        pub since: String,
+        /// How long ago that was.
+        pub since_ms: u64,
+        /// The result of the last leadership transfer.
+        pub last_transfer: Option<String>,
+        /// The event that reported a diverged log, if there was one. The text output then starts with `DIVERGED`.
+        pub diverged: Option<Divergence>,
+        /// The running members that do not share this node's history.
+        pub histories: Histories,
+        /// The entry before which applying is paused. The key is present only during a pause.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub paused_before: Option<String>,
+        /// The state of snapshots.
+        pub snapshot: Snapshots,
+        /// Transfers of the log and of snapshots between nodes.
+        pub catch_up: CatchUp,
+        /// What the node keeps of its log.
+        pub retention: Retention,
+        /// The resident memory of the process. Metric: `quorate_resident_memory_bytes`.
+        pub memory_bytes: Option<u64>,
+        /// The disk of the data directory.
+        pub disk: Disk,
+        /// The outputs to which the node writes its events.
+        pub event_outputs: EventOutputs,
+        /// The wall clock.
+        pub clock: Clock,
+        /// The cluster settings that `quorate set` changes.
+        pub controls: Controls,
+        /// The service version.
+        pub service_version: ServiceVersion,
+        /// The progress of `quorate stop --cluster`.
+        pub group_stop: GroupStop,
+        /// The progress of `quorate restart`.
+        pub restart: Option<Restart>,
+        /// The background search for corruption.
+        pub scrub: Scrub,
+        /// The keys and the certificate.
+        pub keys: Keys,
+        /// The server of the output streams. Null without an output port.
+        pub subscribers: Option<Subscribers>,
+        /// Whether the node stores every output message within its retention.
+        pub output_history: Option<OutputHistory>,
+        /// On a leader, how it sends the log to each member.
+        pub member_transports: Vec<MemberTransport>,
+        /// The data socket's last send error.
+        pub send_error: Option<String>,
+        /// Elections since the node started.
+        pub elections: Elections,
+        /// The histograms of the metrics page, since the node started.
+        pub latency: Latency,
+        /// The answers of `/healthz` and `/readyz`.
+        pub health: Option<Health>,
+        /// The progress of an upgrade.
+        pub upgrade: Option<Upgrade>,
+        /// The session names that need an operator's attention.
+        pub session_names: SessionNames,
+        /// The commands and queries that took 100 ms or more (Q-1506).
+        pub slow_requests: SlowRequests,
+        /// The limits that can be raised.
+        pub capacities: Vec<Capacity>,
+        /// A message for each location whose recorded commit this node cannot check out. Absent if there is none.
+        /// Their number: `quorate_locations_without_code`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub missing_code: Vec<String>,
+    }
 }
 
 // Not derived: the derived visitor holds all fields at once and drops them on each of its error

@@ -4,6 +4,7 @@ use core::fmt;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use crate::counted::counted;
 use serde::{Deserialize, Serialize};
 
 use super::client::{AdminClient, AdminError};
@@ -44,75 +45,83 @@ impl fmt::Display for UpgradeState {
     }
 }
 
-/// The releases in a cluster, and whether its upgrade is finalized.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct UpgradeStatus {
-    /// The node whose view this is: the leader, if it could be asked.
-    pub node: u16,
-    /// Whether the nodes can still go back to the previous release.
-    pub state: UpgradeState,
-    /// The feature level that the log uses.
-    pub feature_level: u64,
-    /// The feature level of a finalized upgrade.
-    pub newest_level: u64,
-    /// Whether that node packs commands into runs while it leads.
-    pub packs_runs: bool,
-    /// The voters and the observers.
-    pub members: Vec<MemberRelease>,
-    /// One for each location. `None` if the leader could not be asked.
-    pub edges: Option<Vec<EdgeRelease>>,
-    /// The number of sessions whose connected client runs an older release. Such clients keep
-    /// working after finalizing. `None` if the leader could not be asked.
-    pub old_client_count: Option<u64>,
-    /// Up to 32 of those sessions.
-    pub old_clients: Vec<OldClient>,
-    /// What finalizing will enable, as text for people.
-    pub enables: Vec<String>,
-    /// What keeps the upgrade from being finalized, as text for people.
-    pub blockers: Vec<String>,
+counted! {
+    /// The releases in a cluster, and whether its upgrade is finalized.
+    #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct UpgradeStatus {
+        /// The node whose view this is: the leader, if it could be asked.
+        pub node: u16,
+        /// Whether the nodes can still go back to the previous release.
+        pub state: UpgradeState,
+        /// The feature level that the log uses.
+        pub feature_level: u64,
+        /// The feature level of a finalized upgrade.
+        pub newest_level: u64,
+        /// Whether that node packs commands into runs while it leads.
+        pub packs_runs: bool,
+        /// The voters and the observers.
+        pub members: Vec<MemberRelease>,
+        /// One for each location. `None` if the leader could not be asked.
+        pub edges: Option<Vec<EdgeRelease>>,
+        /// The number of sessions whose connected client runs an older release. Such clients keep
+        /// working after finalizing. `None` if the leader could not be asked.
+        pub old_client_count: Option<u64>,
+        /// Up to 32 of those sessions.
+        pub old_clients: Vec<OldClient>,
+        /// What finalizing will enable, as text for people.
+        pub enables: Vec<String>,
+        /// What keeps the upgrade from being finalized, as text for people.
+        pub blockers: Vec<String>,
+    }
 }
 
-/// The release of a member, as it last reported it.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct MemberRelease {
-    /// The member's id.
-    pub node: u16,
-    /// Its name in the member list.
-    pub name: String,
-    /// Text for people, such as `0.1.2`. `None` if the member has not been heard.
-    pub release: Option<String>,
-    /// The highest feature level that its release supports.
-    pub feature_level: Option<u64>,
-    /// A member that does not respond may return with another release.
-    pub reachable: bool,
+counted! {
+    /// The release of a member, as it last reported it.
+    #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct MemberRelease {
+        /// The member's id.
+        pub node: u16,
+        /// Its name in the member list.
+        pub name: String,
+        /// Text for people, such as `0.1.2`. `None` if the member has not been heard.
+        pub release: Option<String>,
+        /// The highest feature level that its release supports.
+        pub feature_level: Option<u64>,
+        /// A member that does not respond may return with another release.
+        pub reachable: bool,
+    }
 }
 
-/// The release of a location's edge.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct EdgeRelease {
-    /// The location's id.
-    pub location: String,
-    /// Text for people, such as `0.1.1 or 0.1.2`. `None` if the edge is not connected.
-    pub release: Option<String>,
-    /// The edge is connected and too old for the newest feature level.
-    pub older: bool,
+counted! {
+    /// The release of a location's edge.
+    #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct EdgeRelease {
+        /// The location's id.
+        pub location: String,
+        /// Text for people, such as `0.1.1 or 0.1.2`. `None` if the edge is not connected.
+        pub release: Option<String>,
+        /// The edge is connected and too old for the newest feature level.
+        pub older: bool,
+    }
 }
 
-/// A session whose client runs an older release.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct OldClient {
-    /// The session's id, which is the number of the entry that opened it.
-    pub session: u64,
-    /// The address from which the leader hears it: the client's, or that of a gateway or follower.
-    pub address: String,
+counted! {
+    /// A session whose client runs an older release.
+    #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+    #[serde(default)]
+    #[non_exhaustive]
+    pub struct OldClient {
+        /// The session's id, which is the number of the entry that opened it.
+        pub session: u64,
+        /// The address from which the leader hears it: the client's, or that of a gateway or follower.
+        pub address: String,
+    }
 }
 
 impl AdminClient<'_> {

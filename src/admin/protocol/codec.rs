@@ -190,7 +190,30 @@ fn encode_response(response: &Response) -> Value {
     }
 }
 
+/// The code says what the flags, which released programs read, leave open.
 pub fn encode_refusal(refusal: &Refusal) -> Value {
+    let mut answer = with_flags(refusal);
+    let (code, node) = match refusal {
+        Refusal::UnknownCommand(_) => ("unknown_command", None),
+        Refusal::Invalid(_) => ("invalid", None),
+        Refusal::Declined(_) => ("declined", None),
+        Refusal::NotLeader => ("not_leader", None),
+        Refusal::OnlyLeaderAuthorizes => ("only_leader_authorizes", None),
+        Refusal::NoAnswer(node) => ("no_answer", Some(node)),
+        Refusal::AlwaysFollows(node) => ("always_follows", Some(node)),
+        Refusal::NoQuorum
+        | Refusal::CannotSkip { .. }
+        | Refusal::CannotFinalize { .. }
+        | Refusal::Unavailable { .. } => return answer,
+    };
+    answer["refusal"] = code.into();
+    if let Some(node) = node {
+        answer["refusal_node"] = node.0.into();
+    }
+    answer
+}
+
+fn with_flags(refusal: &Refusal) -> Value {
     let error = refusal.to_string();
     match refusal {
         Refusal::UnknownCommand(_) | Refusal::Invalid(_) | Refusal::NoAnswer(_) => {
@@ -218,19 +241,10 @@ pub fn encode_refusal(refusal: &Refusal) -> Value {
 /// Separates a refusal from a response, whose type only the request determines.
 pub fn decode(answer: Value) -> Reply<Value> {
     let Some(text) = refusal_text(&answer) else { return Ok(answer) };
-    let (why, flag) = (text.to_owned(), |key: &str| answer[key].as_bool());
-    let silent = text.strip_prefix("node ").and_then(|rest| rest.strip_suffix(" did not answer"));
-    // Release 0.1.0 has two wordings of its own for a command that it lacks.
-    let is_unknown = text.starts_with("unknown command ")
-        || text.starts_with("unknown order ")
-        || text.ends_with("\" is not passed on");
-    let named = text.split(' ').nth(1).and_then(|node| node.parse().ok()).map(NodeId);
-    let mut fixed = [Refusal::NotLeader, Refusal::OnlyLeaderAuthorizes]
-        .into_iter()
-        .chain(named.map(Refusal::AlwaysFollows));
-    Err(if let Some(refusal) = fixed.find(|refusal| refusal.to_string() == text) {
-        refusal
-    } else if flag("no_quorum") == Some(true) {
+    let why = text.to_owned();
+    let flag = |key: &str| answer[key].as_bool();
+    let is_declined = flag("refused") == Some(true);
+    Err(if flag("no_quorum") == Some(true) {
         Refusal::NoQuorum
     } else if let Some(is_temporary) = flag("retry") {
         Refusal::CannotSkip { why, is_temporary }
@@ -238,26 +252,57 @@ pub fn decode(answer: Value) -> Reply<Value> {
         Refusal::CannotFinalize { why, is_temporary }
     } else if let Some(not_run) = flag("not_run") {
         Refusal::Unavailable { why, may_have_run: !not_run }
-    } else if flag("refused") == Some(true) {
+    } else if let Some(code) = answer["refusal"].as_str() {
+        let node = answer["refusal_node"].as_u64().and_then(|node| node.try_into().ok());
+        match (code, node.map(NodeId)) {
+            ("unknown_command", _) => Refusal::UnknownCommand(why),
+            ("not_leader", _) => Refusal::NotLeader,
+            ("only_leader_authorizes", _) => Refusal::OnlyLeaderAuthorizes,
+            ("no_answer", Some(node)) => Refusal::NoAnswer(node),
+            ("always_follows", Some(node)) => Refusal::AlwaysFollows(node),
+            _ if is_declined => Refusal::Declined(why),
+            _ => Refusal::Invalid(why),
+        }
+    } else {
+        decode_wording(why, is_declined)
+    })
+}
+
+/// Releases before 0.1.7 send no code. These are their words, which cannot change any more.
+fn decode_wording(why: String, is_declined: bool) -> Refusal {
+    const NOT_LEADER: &str = "this node does not lead";
+    const AUTHORIZES: &str =
+        "below feature level 4 only the leader can authorize this command, and ";
+    const FOLLOWS: &str = " runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader";
+    let node_that = |ending: &str| {
+        let number = why.strip_prefix("node ")?.strip_suffix(ending)?;
+        number.parse().ok().map(NodeId)
+    };
+    // Release 0.1.0 has two wordings of its own for a command that it lacks.
+    let is_unknown = why.starts_with("unknown command ")
+        || why.starts_with("unknown order ")
+        || why.ends_with("\" is not passed on");
+    if why == NOT_LEADER {
+        Refusal::NotLeader
+    } else if why.strip_prefix(AUTHORIZES) == Some(NOT_LEADER) {
+        Refusal::OnlyLeaderAuthorizes
+    } else if let Some(node) = node_that(FOLLOWS) {
+        Refusal::AlwaysFollows(node)
+    } else if is_declined {
         Refusal::Declined(why)
-    } else if let Some(node) = silent.and_then(|node| node.parse().ok()) {
-        Refusal::NoAnswer(NodeId(node))
+    } else if let Some(node) = node_that(" did not answer") {
+        Refusal::NoAnswer(node)
     } else if is_unknown {
         Refusal::UnknownCommand(why)
     } else {
         Refusal::Invalid(why)
-    })
+    }
 }
 
 /// Whether the text of an error says that the node is not the leader, and leaves open which node is.
+/// Only the released function `with_the_leader`, which gets nothing but the text, needs this.
 pub(crate) fn lacks_leader(text: &str) -> bool {
     text.contains("does not lead") && text != Refusal::NoQuorum.to_string()
-}
-
-/// A problem in a [`Response::Group`] without the error that caused it. Members of any release word these.
-#[cfg(feature = "http")]
-pub fn without_cause(problem: &str) -> String {
-    problem.split_once(" failed: ").map_or(problem.to_owned(), |(what, _)| format!("{what} failed"))
 }
 
 /// The text of an answer that is a [`Refusal`].

@@ -186,12 +186,33 @@ fn every_refusal_has_its_released_json() {
             json!({"error": "no", "not_run": true}),
         ),
     ] {
-        assert_eq!(encode_refusal(&refusal), json);
+        let mut encoded = encode_refusal(&refusal);
+        encoded.as_object_mut().unwrap().retain(|key, _| !key.starts_with("refusal"));
+        assert_eq!(encoded, json);
         assert_eq!(decode(json), Err(refusal));
     }
     // Released programs retry, or name the leader, if they find these words.
     for refusal in [Refusal::NoQuorum, Refusal::OnlyLeaderAuthorizes] {
         assert!(refusal.to_string().contains("this node does not lead"));
+        assert_eq!(decode(encode_refusal(&refusal)), Err(refusal));
+    }
+}
+
+#[test]
+fn wording_does_not_change_the_kind_of_a_refusal() {
+    for refusal in [
+        Refusal::NotLeader,
+        Refusal::NoQuorum,
+        Refusal::OnlyLeaderAuthorizes,
+        Refusal::NoAnswer(NodeId(2)),
+        Refusal::AlwaysFollows(NodeId(2)),
+        Refusal::UnknownCommand("reworded".to_owned()),
+    ] {
+        let mut answer = encode_refusal(&refusal);
+        answer["error"] = "reworded".into();
+        assert_eq!(decode(answer), Err(refusal));
+    }
+    for refusal in [Refusal::invalid("unknown command x"), Refusal::declined(Refusal::NotLeader)] {
         assert_eq!(decode(encode_refusal(&refusal)), Err(refusal));
     }
 }

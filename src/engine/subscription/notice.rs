@@ -22,7 +22,8 @@ pub(super) const READ_NOTICE: &str = "read next=";
 pub(super) const COMMITTED_NOTICE: &str = "committed next=";
 /// A client sends this and a logout to ask for a connection that carries many subscriptions.
 pub const TRUNK_NOTICE: &str = "trunk";
-/// Starts the text of a `too-old` notice for a hole that is being filled. Clients match it.
+/// The code that starts the explanation of a `too-old` notice for a hole that is being filled.
+/// Released clients match it, so it is part of the protocol.
 const RESTORING: &str = "the node is restoring missing messages";
 
 /// The payload of a debug packet.

@@ -225,6 +225,14 @@ fn too_old_is_reported_only_when_no_node_has_the_message() {
 }
 
 #[test]
+fn notice_of_a_restoring_node_keeps_its_released_code() {
+    let released = "too-old oldest=4: the node is restoring missing messages";
+    assert!(Notice::Refused(Refusal::restoring(4)).to_string().starts_with(released));
+    let reworded = Notice::parse(format!("{released}; any words").as_bytes());
+    assert!(matches!(reworded, Some(Notice::Refused(refusal)) if refusal.is_restoring()));
+}
+
+#[test]
 fn message_that_may_return_is_unavailable_and_not_too_old() {
     let (purged, down) = (Refusal::too_old(4), Refusal::unavailable("down"));
     for (refusals, is_final) in [

@@ -70,6 +70,8 @@ pub struct Sample {
     pub margins: Arc<[Measured]>,
     /// The time of the last backup in seconds since the epoch, or 0.
     pub backup_at_s: u64,
+    /// Whether one of the health problems is that snapshots keep failing.
+    pub snapshots_fail: bool,
 }
 
 /// Each stream with the number of its next message, and the subscribers.

@@ -15,7 +15,6 @@ use quorate_journal::output::Margin;
 use quorate_machine::service::fix_acceptor::Row;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
-const STATUS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/status.md");
 const END_OF_TABLES: &str = "<!-- End of the generated tables -->";
 
 /// The first metric of each section, and the section's heading.
@@ -75,6 +74,7 @@ fn served() -> String {
         }]
         .into(),
         backup_at_s: 0,
+        snapshots_fail: false,
     };
     let vitals = Reading {
         phase: Phase::Running,
@@ -88,10 +88,7 @@ fn served() -> String {
     outage::render(&vitals) + &metrics::render(&sample, &refusals, Some(expiry))
 }
 
-/// A metric that reports a status key shares the row of that key, and is only named here.
 fn tables(served: &str) -> String {
-    let status_page = fs::read_to_string(STATUS_PAGE).unwrap();
-    let mut shared = Vec::new();
     let mut text = String::new();
     for metric in served.split("# HELP ").skip(1) {
         let mut lines = metric.lines();
@@ -100,14 +97,9 @@ fn tables(served: &str) -> String {
             writeln!(text, "\n## {heading}\n\n| Metric | Labels | Meaning |").unwrap();
             text.push_str("|---|---|---|\n");
         }
-        if status_page.contains(&format!(": `{name}`")) {
-            shared.push(format!("`{name}`"));
-        } else {
-            writeln!(text, "| `{name}` | {} | {help} |", labels(lines)).unwrap();
-        }
+        writeln!(text, "| `{name}` | {} | {help} |", labels(lines)).unwrap();
     }
-    shared.sort_unstable();
-    format!("\n{}.\n{text}", shared.join(",\n"))
+    text
 }
 
 /// The labels of a metric's series. A label with several values has a fixed set, which is listed.

@@ -2,7 +2,7 @@
 
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
-use quorate_admin::status::{Role};
+use quorate_admin::status::Role;
 use quorate_admin::telemetry::counters;
 use quorate_admin::vitals::{Phase, Reading};
 use quorate_base::link::{Layout, SharedWords};

@@ -12,7 +12,6 @@ use super::bridge::Sample;
 use super::context::Context;
 use super::message::{Request, Response, respond, text};
 use super::{metrics, outage};
-use quorate_admin::status::SNAPSHOTS_FAILED;
 
 /// A page without a sample is reused for this long.
 const PAGE_AGE_MAX: Duration = Duration::from_millis(100);
@@ -74,7 +73,9 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
         Err(error) => return text(unavailable, format_args!("not ready: {error}")),
     };
     let health = sample.status.health.clone().unwrap_or_default();
-    if health.ready || is_excluded(&health.problems, request.uri.query()) {
+    if health.ready
+        || is_excluded(health.problems.len(), sample.snapshots_fail, request.uri.query())
+    {
         text(StatusCode::OK, "ready")
     } else {
         text(unavailable, format_args!("not ready: {}", health.problems.join("; ")))
@@ -83,9 +84,10 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
 
 /// Whether the query excludes the node's only problem. Snapshots tend to fail on all nodes together,
 /// and those nodes still serve.
-fn is_excluded(problems: &[String], query: Option<&str>) -> bool {
+fn is_excluded(problems: usize, snapshots_fail: bool, query: Option<&str>) -> bool {
     query.is_some_and(|query| query.split('&').any(|pair| pair == "exclude=snapshots"))
-        && matches!(problems, [only] if only.ends_with(SNAPSHOTS_FAILED))
+        && snapshots_fail
+        && problems == 1
 }
 
 #[cfg(test)]
@@ -94,11 +96,10 @@ mod tests {
 
     #[test]
     fn only_failing_snapshots_can_be_excluded_from_readiness() {
-        let problems = [format!("the last 3 {SNAPSHOTS_FAILED}"), "no quorum".to_owned()];
         let query = Some("verbose&exclude=snapshots");
-        assert!(is_excluded(&problems[..1], query));
-        assert!(!is_excluded(&problems[..1], None));
-        assert!(!is_excluded(&problems, query));
-        assert!(!is_excluded(&problems[1..], query));
+        assert!(is_excluded(1, true, query));
+        assert!(!is_excluded(1, true, None));
+        assert!(!is_excluded(2, true, query));
+        assert!(!is_excluded(1, false, query));
     }
 }

@@ -12,7 +12,6 @@ use super::{Build, Observed, Setup, Timers};
 use crate::limits::REPLY_BYTES_MAX;
 use crate::service::{Rejection, Service};
 use crate::session::StateLimits;
-use crate::typed::schema::UNORDERED;
 use quorate_machine::testing::instance::{Instance, copy_state};
 use quorate_machine::testing::probe::Probe;
 use quorate_machine::testing::step::Action;
@@ -129,8 +128,11 @@ impl<'a> Audit<'a> {
         // A typed service's state hash omits the same fields as its snapshot.
         let faults = self.reference.service().faults_in_use().unwrap_or_default();
         if let Some(fault) = faults.incomplete.into_iter().next() {
-            let cause =
-                if fault.ends_with(UNORDERED) { Cause::Nondeterminism } else { Cause::Snapshot };
+            let cause = if faults.unordered.contains(&fault) {
+                Cause::Nondeterminism
+            } else {
+                Cause::Snapshot
+            };
             return Err((cause, fault));
         }
         self.restarts += 1;

@@ -112,6 +112,9 @@ pub struct TypeFaults {
     pub unreadable: Vec<String>,
     pub incomplete: Vec<String>,
     pub unchecked: Vec<String>,
+    /// The elements of `incomplete` that are about the order of a collection. Only `faults_in_use` fills it.
+    #[doc(hidden)]
+    pub unordered: Vec<String>,
 }
 
 /// A change between two schemas that is not an addition.

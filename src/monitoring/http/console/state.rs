@@ -237,8 +237,11 @@ async fn fix_sessions(bridge: &Bridge) -> Result<Value, BridgeError> {
 
 /// The cause of a failure can name files, so it needs a login.
 fn without_error_texts(mut member: MemberRow) -> MemberRow {
-    for problem in &mut member.problems {
-        *problem = codec::without_cause(problem);
+    if let Some(problems) = member.problems_without_causes.take() {
+        member.problems = problems;
+    }
+    if let Some(restart) = &mut member.restart {
+        restart.failure = None;
     }
     member
 }
@@ -261,8 +264,13 @@ mod tests {
 
     #[test]
     fn anonymous_problems_have_no_error_text() {
-        let problems = ["snapshot failed: /data/x: full", "corrupt files: 2"].map(String::from);
-        let member = MemberRow { problems: problems.into(), ..MemberRow::default() };
-        assert_eq!(without_error_texts(member).problems, ["snapshot failed", "corrupt files: 2"]);
+        let member = serde_json::json!({
+            "problems": ["snapshot failed: /data/x: full"],
+            "problems_without_causes": ["snapshot failed"],
+            "restart": { "failure": "cannot open /data/y" },
+        });
+        let shown = without_error_texts(serde_json::from_value(member).unwrap());
+        assert_eq!(shown.problems, ["snapshot failed"]);
+        assert!(!codec::to_json(&shown).to_string().contains("/data"));
     }
 }

@@ -111,7 +111,8 @@ impl TransferCounts {
         answer!(CatchUp {
             taken_bytes: Some(load(&self.taken_bytes)),
             served_bytes: Some(load(&self.served_bytes)),
-            refused: Some(refused.collect())
+            refused: Some(refused.collect()),
+            ..CatchUp::default()
         })
     }
 }

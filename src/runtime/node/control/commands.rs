@@ -74,6 +74,9 @@ impl ControlThread {
                 let margins =
                     self.subscribers.as_ref().map(|all| all.state().lock().margins.clone());
                 let margins = margins.unwrap_or_default();
+                // The health names an incomplete log in place of the snapshots.
+                let snapshots_fail = status.histories.incomplete.is_none()
+                    && self.storage.snapshots.problem().is_some();
                 let _ = reply.send(Sample {
                     status,
                     members,
@@ -84,6 +87,7 @@ impl ControlThread {
                     fix_unreconciled,
                     margins,
                     backup_at_s,
+                    snapshots_fail,
                 });
             }
             Some(Job::Streams { reply }) if !reply.is_closed() => {

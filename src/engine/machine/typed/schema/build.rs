@@ -84,6 +84,7 @@ impl Schema {
             unreadable: self.unreadable.clone(),
             incomplete: self.incomplete.clone(),
             unchecked: self.unchecked.clone(),
+            unordered: Vec::new(),
         }
     }
 }
@@ -94,7 +95,8 @@ pub(crate) fn faults_in_use<M: Machine>(machine: &M) -> TypeFaults {
     if all.unreadable.is_empty() && all.incomplete.is_empty() {
         return TypeFaults::default();
     }
-    Types::of_state(Some(machine)).schema.faults()
+    let types = Types::of_state(Some(machine));
+    TypeFaults { unordered: types.unordered, ..types.schema.faults() }
 }
 
 #[derive(Debug)]

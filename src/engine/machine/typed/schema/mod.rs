@@ -42,7 +42,6 @@ pub use shape::{InvalidSchema, Member, Schema, Shape};
 pub(super) use streams::may_publish;
 pub use trace::Types;
 #[doc(hidden)]
-#[doc(hidden)]
 pub use trace::UNORDERED;
 pub(super) use trace::short;
 

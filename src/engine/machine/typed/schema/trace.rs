@@ -28,6 +28,8 @@ pub struct Types {
     pub(super) schema: Schema,
     /// The part of the service that is being traced, for messages.
     pub(super) place: String,
+    /// The elements of `schema.incomplete` that are about the order of a collection.
+    pub(super) unordered: Vec<String>,
     prober: Prober,
     /// The keys in `schema.types`, by the identity of the Rust type.
     keys: BTreeMap<String, String>,
@@ -484,6 +486,7 @@ impl Walk<'_> {
                 }
                 Some(Loss::Unordered(name)) if order_matters => {
                     let text = format!("{}: {name} {UNORDERED}", self.types.place);
+                    note(&mut self.types.unordered, text.clone());
                     note(&mut self.types.schema.incomplete, text);
                 }
                 Some(Loss::Other) if !self.has_failed => {

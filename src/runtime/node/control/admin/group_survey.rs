@@ -116,7 +116,8 @@ impl GroupSurvey {
             self.failures.retain(|node, (at, _)| members.addresses.heard(*node) <= Some(*at));
             for row in self.last_table.members.iter_mut().filter(|row| row.restart.is_none()) {
                 if let Some((_, why)) = self.failures.get(&NodeId(row.node)) {
-                    row.restart = Some(answer!(Restart { failure: Some(why.clone()) }));
+                    row.restart =
+                        Some(answer!(Restart { failure: Some(why.clone()), ..Restart::default() }));
                 }
             }
             (self.running, self.number) = (None, self.number + 1);

@@ -121,7 +121,7 @@ impl ClockMonitor {
 
 /// The fields of the status that come from the kernel.
 fn sync_status(reading: io::Result<ClockSync>) -> Clock {
-    let state = |name: &str| answer!(Clock { sync: Some(name.to_owned()) });
+    let state = |name: &str| answer!(Clock { sync: Some(name.to_owned()), ..Clock::default() });
     match reading {
         Ok(sync) => answer!(Clock {
             max_error_us: Some(sync.max_error_us),
