@@ -18,11 +18,11 @@ OUTSIDE_PAGES = {
     ROOT / "CONTRIBUTING.md": "internals/contributing.md",
     ROOT / "SECURITY.md": "internals/security-policy.md",
     ROOT / "tools/examples/exchange/README.md": "internals/exchange.md",
-    ROOT / "src/engine/machine/typed/schema.md": "internals/schema.md",
-    ROOT / "src/engine/machine/typed/large-state.md": "internals/hold-a-large-state.md",
-    ROOT / "src/testing/guide.md": "internals/test-a-service.md",
-    ROOT / "src/engine/machine/service/guide.md": "internals/write-a-raw-service.md",
-    ROOT / "src/api/environment.md": "internals/custom-storage-or-transport.md",
+    ROOT / "src/engine/machine/typed/schema.md": "reference/schema.md",
+    ROOT / "src/engine/machine/typed/large-state.md": "how-to/hold-a-large-state.md",
+    ROOT / "src/testing/guide.md": "how-to/test-a-service.md",
+    ROOT / "src/engine/machine/service/guide.md": "how-to/write-a-raw-service.md",
+    ROOT / "src/api/environment.md": "how-to/custom-storage-or-transport.md",
 }
 # Code is matched first, so that what looks like a link or a tag in it stays as it is.
 CODE = r"^ *```.*?^ *```$|`[^`\n]*`"
