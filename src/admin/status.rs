@@ -307,8 +307,9 @@ objects! {
         /// One comparison for each other history that this node hears. If `next` would give up a history whose
         /// nodes are silent, this has the last comparison with it.
         forks: Vec<Fork>,
-        /// Each of `forks` as a sentence. Read it before you follow `next`, because it says which commands
-        /// you would lose. If the logs could not be compared, it says that instead.
+        /// One sentence for each other history: how many commands only this node has, and how many only that history
+        /// has, or that the logs could not be compared. Giving up a side loses its commands, so read this before you
+        /// follow `next`.
         since_fork: Vec<String>,
         /// `quorate rejoin` would make this node follow a leader that it hears.
         can_rejoin: bool,
