@@ -1,4 +1,4 @@
-//! Operating-system access: mapped memory, files, sockets, clocks and CPUs. The only module with `unsafe` code.
+//! Operating-system access: mapped memory, files, sockets, clocks and CPUs. The only crate with `unsafe` code.
 //! This crate is internal to `quorate`. Its interface is not part of the compatibility promise.
 //!
 //! Applications use [`LogReader`] to read a node's log from another thread or process.

@@ -1,7 +1,7 @@
 //! The protocols that deliver output streams: SoupBinTCP and MoldUDP64.
 //! This crate is internal to `quorate`. Its interface is not part of the compatibility promise.
 //!
-//! This module holds the codecs and the state machines. `runtime::subscription` owns the sockets.
+//! This crate holds the codecs and the state machines. `quorate_runtime::subscription` owns the sockets.
 
 #![forbid(unsafe_code)]
 #![allow(missing_docs, clippy::missing_errors_doc)] // most items are public only for other crates

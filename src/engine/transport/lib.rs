@@ -1,5 +1,5 @@
 //! Reliable byte streams over unreliable datagrams, with NAK-based retransmission and flow control.
-//! This module does no I/O: the caller passes in the time and moves the bytes.
+//! It does no I/O: the caller passes in the time and moves the bytes.
 //! This crate is internal to `quorate`. Its interface is not part of the compatibility promise.
 //!
 //! [`Sender`] and [`Receiver`] track byte positions only. The same pair carries the log from the

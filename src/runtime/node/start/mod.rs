@@ -1,5 +1,5 @@
 //! Starts a node: opens its data directory and sockets, replays its log, assembles it
-//! ([`quorate_node`]), and hands its parts to their threads.
+//! ([`quorate_assembly`]), and hands its parts to their threads.
 
 pub mod application;
 mod known_members;

@@ -1,6 +1,6 @@
 //! Runs a node's part of a key rotation: exchanges offers with the members over TLS, and stores each step.
 //!
-//! `stream::auth::rotation` decides the steps.
+//! `quorate_transport::auth::rotation` decides the steps.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
