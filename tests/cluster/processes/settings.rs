@@ -19,7 +19,6 @@ use quorate::frame::payload::{CommandPrefix, SessionOpen};
 use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::process::cpu::allowed_cpus;
-use quorate::link::ThreadOf;
 use quorate::runtime::config::{ConfigBuilder, Settings};
 use quorate::runtime::{ConnectOptions, ExecuteError, UdpClient, ask, state_limits};
 use quorate::service::built_in::book::command;
@@ -319,36 +318,6 @@ fn setting_group_reply_bytes_total() {
         let mut log = Log::of(&set);
         assert_eq!(log.echo(1, &[REPLY]), [true]);
         assert_eq!(log.echo(2, &[REPLY]), [second], "{room}");
-    }
-}
-
-/// Duty cycles of an idle node in a fifth of a second.
-fn idle_cycles(idle: &str) -> u64 {
-    let one = One::start(&[("threads.idle", idle)]);
-    one.execute(10).unwrap();
-    std::thread::sleep(Duration::from_millis(100));
-    let cycles =
-        || one.engine().words().threads[ThreadOf::Core as usize].cycles.load(Ordering::Relaxed);
-    let before = cycles();
-    std::thread::sleep(Duration::from_millis(200));
-    cycles() - before
-}
-
-#[test]
-fn setting_threads_idle() {
-    // However little of a CPU the others leave to who burns it, sometime it shows.
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let [spin, yields, backoff, park, adaptive] =
-            ["spin", "yield", "backoff", "park", "adaptive"].map(idle_cycles);
-        let asleep = 5 * park.max(adaptive);
-        if backoff < spin && asleep < spin && asleep < yields {
-            return;
-        }
-        let told = format!(
-            "spin {spin}, yield {yields}, backoff {backoff}, park {park}, adaptive {adaptive}"
-        );
-        assert!(Instant::now() < deadline, "{told}");
     }
 }
 

@@ -50,6 +50,19 @@ fn two_cpus() -> Option<[String; 2]> {
     cpus
 }
 
+/// A thread that yields gets hardly any cycles on a busy host, so this counts its sleeps instead.
+#[test]
+fn setting_threads_idle() {
+    for idle in ["spin", "yield"] {
+        let group = start(&[&format!("threads.idle={idle}")]);
+        assert!(!core_sleeps(&group, Duration::from_millis(500)), "{idle}");
+    }
+    for idle in ["backoff", "park", "adaptive"] {
+        let group = start(&[&format!("threads.idle={idle}")]);
+        assert!(core_sleeps(&group, crate::group::PATIENCE), "{idle}");
+    }
+}
+
 #[test]
 fn setting_threads_placement() {
     assert!(core_sleeps(&start(&[]), crate::group::PATIENCE));
