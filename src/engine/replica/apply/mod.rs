@@ -148,7 +148,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 );
                 (replied, 1)
             };
-            progress.count(&header, count, replied.is_some());
+            progress.count(&header, count);
             let at = progress.at;
             let is_over = batch.ends_with(self.state.sequence());
             let mark = if self.planted(Mutant::MarkWholeRun) { frame_end } else { at };

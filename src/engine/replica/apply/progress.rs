@@ -1,6 +1,4 @@
 //! What one batch has applied so far, and what the core must do about it when the batch ends.
-//!
-//! Everything here is inlined, so that the fields stay in registers in the loop for commands.
 
 use super::APPLY_ENTRIES_MAX;
 use super::batch::Batch;
@@ -53,7 +51,8 @@ pub(super) struct Progress {
     pub(super) run_start: Position,
     pub(super) hashes: BatchHashes,
     entries: usize,
-    commands: u64,
+    /// The entries that had no reply, and so were no commands.
+    others: usize,
     /// The term and the checksum chain of the last frame.
     term: Term,
     chain: Chain,
@@ -77,7 +76,7 @@ impl Progress {
             run_start: core.applied.0,
             hashes: BatchHashes::begin(&core.state, core.settings.hash_interval),
             entries: 0,
-            commands: 0,
+            others: 0,
             term: core.serving.locals.applied_term,
             chain: Chain::default(),
             pause_at: core.state.next_checkpoint(),
@@ -94,11 +93,10 @@ impl Progress {
         self.entries + entries as usize <= APPLY_ENTRIES_MAX
     }
 
-    /// Counts `entries` of one frame. Only the last of them can lack a reply, and is then no command.
+    /// Counts `entries` of one frame.
     #[inline(always)]
-    pub(super) fn count(&mut self, header: &FrameHeader, entries: u64, has_reply: bool) {
+    pub(super) fn count(&mut self, header: &FrameHeader, entries: u64) {
         self.entries += entries as usize;
-        self.commands += entries - u64::from(!has_reply);
         self.term = header.term();
         self.chain = header.chain();
     }
@@ -114,8 +112,9 @@ impl Progress {
         self.at >= self.pause_at || self.entries == APPLY_ENTRIES_MAX
     }
 
-    /// Notes the outcome of an entry that has no reply.
-    #[inline(always)]
+    /// Notes the outcome of an entry that has no reply. In a run, only the last one can lack it.
+    #[cold]
+    #[inline(never)]
     pub(super) fn note_outcome(
         &mut self,
         outcome: &Outcome,
@@ -123,6 +122,7 @@ impl Progress {
         state: &State<impl Service>,
         counters: &mut Counters,
     ) {
+        self.others += 1;
         match outcome {
             Outcome::Repeated { .. } => counters.duplicates += 1,
             Outcome::Refused { .. } => counters.gaps_refused += 1,
@@ -139,7 +139,8 @@ impl Progress {
     }
 
     /// Notes a record that the state machine has just applied.
-    #[inline(always)]
+    #[cold]
+    #[inline(never)]
     pub(super) fn note_record(
         &mut self,
         core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
@@ -187,7 +188,7 @@ impl Progress {
     /// Publishes the batch. Returns the number of its entries.
     #[inline(always)]
     pub(super) fn finish(
-        self,
+        &self,
         core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
         batch: &Batch,
         leads: bool,
@@ -199,7 +200,8 @@ impl Progress {
             core.note_slow_batch(ns, &batch.slow_steps());
             core.rest_after(now, slowest_ns);
         }
-        core.counters.commands_applied += self.commands;
+        let commands = self.entries - self.others;
+        core.counters.commands_applied += commands as u64;
         assert!(self.entries > 0, "committed entries are held until they are applied");
         core.state.verify(self.at, self.chain);
         if let Some(why) = core.state.stopped() {
@@ -217,7 +219,7 @@ impl Progress {
         }
         core.applier.output.commit();
         core.applied = Applied(if run::is_inner(self.at) { self.run_start } else { self.at });
-        if leads && self.commands > 0 {
+        if leads && commands > 0 {
             core.clients.channels.reply_took(now.time.0.saturating_sub(core.state.time().0));
         }
         core.serving.locals.applied_term = self.term;
@@ -232,8 +234,8 @@ impl Progress {
         if let Some((sequence, term)) = self.cluster_stop {
             core.last_entry_applied(self.at, sequence, term);
         }
-        if let Some(outcome) = self.session_outcome {
-            core.on_session_outcome(now, &outcome);
+        if let Some(outcome) = &self.session_outcome {
+            core.on_session_outcome(now, outcome);
         }
         core.open_for_clients(now, self.at);
         self.entries
