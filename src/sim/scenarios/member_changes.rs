@@ -8,8 +8,13 @@ use crate::check::Violation;
 use crate::features::Feature;
 use crate::host::machine::Part;
 use crate::world::Event;
+use crate::world::paths::Traffic;
+use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::members::{ListedMember, MemberRole};
-use quorate_base::types::NodeId;
+use quorate_base::frame::skip::Resolution;
+use quorate_base::types::{NodeId, Sequence};
+use quorate_control::controller::Input;
+use quorate_control::output::Record;
 use quorate_replica::RoleState;
 
 // Values of `sides` that select what `Fault::Members` does to a voter.
@@ -17,6 +22,8 @@ const DEMOTE: u64 = 0;
 const PRIORITY_1: u64 = 1;
 const PRIORITY_2: u64 = 1 | 1 << 8;
 const REMOVE: u64 = 2;
+/// The value of `sides` that makes an observer a voter.
+const PROMOTE: u64 = 1;
 
 impl Stage {
     /// Has the leader make a member change, and waits until the change is committed.
@@ -38,6 +45,66 @@ fn removed_node_need_not_hold_later_commands() -> Result<(), Violation> {
     let commands = |node| stage.process(node).core.state().service().entries().len();
     assert!(commands(2) < commands(0));
     stage.end().map(drop)
+}
+
+#[test]
+fn node_stays_a_member_if_its_removal_is_never_committed() -> Result<(), Violation> {
+    let mut stage = Script::of(5).serving();
+    stage.world.plan.members_change = true;
+    stage.inject(Fault::DataCut, 0, 0);
+    stage.inject(Fault::Members, 3, REMOVE);
+    let members =
+        |stage: &Stage, node| stage.process(node).controller.members().list().members().count();
+    stage.until_so(|stage| members(stage, 0) == 4)?;
+    // Only node 3 still hears the leader that has logged the removal.
+    for node in [1, 2, 4] {
+        stage.world.paths.cut(0, node, Traffic::Control, true);
+        stage.world.paths.cut(node, 0, Traffic::Control, true);
+    }
+    stage.run(1000)?;
+    assert!((1..5).any(|node| stage.serves(node)));
+    assert_eq!(members(&stage, 3), 5);
+    assert!(!stage.process(3).controller.is_removed());
+    stage.end().map(drop)
+}
+
+#[test]
+fn removed_node_that_was_away_is_told_of_its_removal() -> Result<(), Violation> {
+    let mut stage = Script::of(3).serving();
+    stage.isolate(2);
+    stage.change(2, REMOVE)?;
+    assert!(!stage.process(2).controller.is_removed());
+    stage.world.paths.heal();
+    stage.until_so(|stage| stage.process(2).controller.is_removed())
+}
+
+/// The founder ignores the leader until it has been sent the skipped entries, which happens every 200 ms.
+#[test]
+fn wiped_founder_joins_a_grown_cluster_that_has_skipped_an_entry() -> Result<(), Violation> {
+    for away_ms in (500..700).step_by(40) {
+        let mut script = Script::of(3);
+        script.plan.observers = vec![false, true, true];
+        script.plan.allow_member_changes();
+        let mut stage = script.serving();
+        stage.change(1, PROMOTE)?;
+        stage.change(2, PROMOTE)?;
+        let founded = stage.seen(0).fence.generation;
+        let entry = EntryId { sequence: Sequence(u32::MAX.into()), ..EntryId::default() };
+        let resolution = Resolution { entry, skip: true };
+        let record = Record::Resolution { resolution, is_new_skip: true, ends_pause: false };
+        stage.world.wipe(0);
+        for node in [1, 2] {
+            let local = stage.world.machines[node].clock.local(stage.world.now);
+            let stored = Input::Stored { record, durable: true };
+            stage.world.process(node).controller.handle(local, stored);
+        }
+        stage.run(away_ms)?;
+        assert_eq!(stage.process(1).controller.skips().count(), 1);
+        stage.world.start(0)?;
+        stage.run(600)?;
+        assert_eq!(stage.seen(0).fence.generation, founded, "after {away_ms} ms");
+    }
+    Ok(())
 }
 
 /// Otherwise it would, for example, offer the keys of a rotation to a removed node.

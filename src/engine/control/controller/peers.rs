@@ -17,7 +17,7 @@ use crate::election::{CoreStatus, Input};
 use crate::forced_recovery::online::{Notice, Order, Reaction};
 use crate::forced_recovery::overwrite::Situation;
 use crate::forced_recovery::precedence::Activity;
-use crate::message::{Envelope, Message};
+use crate::message::{Envelope, Message, VoterStatus};
 use crate::output::{Output, Record, Report};
 use quorate_base::frame::levels::OUTPUT_LEVEL;
 use quorate_base::frame::members::MemberList;
@@ -202,6 +202,11 @@ impl Controller {
             return Admission::Rejected;
         }
         if !self.skips.admit(now, node, sender.skipped) {
+            // The skipped entries may arrive later than a node without state would bootstrap.
+            let leads = matches!(envelope.message, Message::Lead { .. });
+            if leads && self.election.standing() == VoterStatus::Stateless {
+                self.listen_for_leader();
+            }
             return Admission::Consumed;
         }
         if let Some(release) = sender.release.filter(|_| is_own_generation) {
@@ -270,8 +275,11 @@ impl Controller {
     }
 
     fn send_gone(&mut self, node: NodeId, at: SocketAddr, theirs: Option<Generation>) {
-        let list =
-            if self.history().has_removed(node) { self.members.sequence() } else { Sequence(0) };
+        // A later leader can drop an uncommitted removal. The receiver would never find out, because
+        // its own list would not change.
+        let is_removed =
+            self.history().has_removed(node) && self.members.is_committed(self.commit());
+        let list = if is_removed { self.members.sequence() } else { Sequence(0) };
         let message = Message::Gone { list };
         let envelope = Envelope { from: self.own, leadership: self.election.promised(), message };
         self.outputs.push(Output::Send(at, self.datagram(node, envelope, theirs)));
