@@ -2,7 +2,7 @@
 //!
 //! The stop is requested with commands in flight, and possibly with one more fault. All machines then
 //! lose power. If the cluster has observers, one node's configured role changes. The cluster must then
-//! recover with all its data.
+//! recover with all its data. Beside a single voter, an observer may be down during the stop.
 //!
 //! # Invariants
 //!
@@ -15,7 +15,7 @@ use crate::faults::{Fault, Strike};
 use crate::host::machine::{Part, Started};
 use crate::world::{Event, World};
 use quorate_base::frame::controls::Who;
-use quorate_base::types::{Nanos, Position, Sequence};
+use quorate_base::types::{Nanos, NodeId, Position, Sequence};
 
 /// Time allowed for the stop, including one fault and a repeated request, ns.
 pub(crate) const CLOSE_NS: u64 = 60 * Nanos::SECOND;
@@ -28,6 +28,8 @@ pub(crate) struct GroupEnd {
     ended: Vec<Option<(Position, Sequence)>>,
     /// By node: it missed the stop, and the operator stopped it. It may lack the last entries.
     by_hand: Vec<bool>,
+    /// An observer that was stopped beforehand, for which a single voter does not wait.
+    left_out: Option<usize>,
     /// A fault has occurred since the stop was requested.
     struck: bool,
     /// When the current network isolation ends.
@@ -64,9 +66,20 @@ impl World {
     /// Begins the phase, after the cluster has converged.
     pub(crate) fn begin_closing(&mut self) -> Result<(), Violation> {
         self.paths.heal();
-        let (ended, by_hand) = (vec![None; self.plan.nodes], vec![false; self.plan.nodes]);
-        let (struck, heals_at, all_at) = (false, None, None);
-        self.group_end = Some(GroupEnd { ended, by_hand, struck, heals_at, all_at });
+        let voters = self.voters();
+        let is_one_down = voters.count() == 1 && self.plan.chance("stop-without-observer", 70);
+        let left_out = (0..self.plan.nodes).find(|node| is_one_down && !voters.has(*node));
+        self.group_end = Some(GroupEnd {
+            ended: vec![None; self.plan.nodes],
+            by_hand: vec![false; self.plan.nodes],
+            left_out,
+            struck: false,
+            heals_at: None,
+            all_at: None,
+        });
+        if let Some(node) = left_out {
+            self.stop_by_hand(node);
+        }
         for client in &mut self.clients {
             client.budget += COMMANDS;
         }
@@ -93,7 +106,8 @@ impl World {
             && !self.process(leader).controller.is_stopping_cluster()
         {
             // The stop was not requested yet, or was abandoned. The operator restarts any stopped node.
-            for node in nodes {
+            let left_out = self.group_end().left_out;
+            for node in nodes.filter(|node| Some(*node) != left_out) {
                 self.group_end().by_hand[node] = false;
                 if self.group_end().ended[node].take().is_some() {
                     self.schedule(now.plus(1), Event::Start(node));
@@ -104,22 +118,27 @@ impl World {
             // A node that restarted while the others stopped is waiting for them. The operator stops it.
             for node in nodes.filter(|&node| !self.group_end().has_ended(node)).collect::<Vec<_>>()
             {
-                let Some(process) = &self.machines[node].process else { continue };
-                let tail = process.core.observe().tail;
-                self.group_end().ended[node] = Some((tail.position, tail.sequence));
-                self.group_end().by_hand[node] = true;
-                self.stop(node);
+                self.stop_by_hand(node);
             }
         }
         self.look_again(until.plus(Nanos::SECOND), Phase::Closing { until })
     }
 
-    /// Requests the stop if the leader hears all nodes, and may inject one fault.
+    fn stop_by_hand(&mut self, node: usize) {
+        let Some(process) = &self.machines[node].process else { return };
+        let tail = process.core.observe().tail;
+        self.group_end().ended[node] = Some((tail.position, tail.sequence));
+        self.group_end().by_hand[node] = true;
+        self.stop(node);
+    }
+
+    /// Requests the stop if the leader hears all nodes that run, and may inject one fault.
     fn ask_to_end(&mut self, leader: usize) {
         let nodes = self.plan.nodes;
         let local = self.machines[leader].clock.local(self.now);
+        let down = self.group_end().left_out.map(|node| NodeId(node as u16));
         let controller = &mut self.process(leader).controller;
-        if !controller.left_out_of_stop(local).is_empty()
+        if controller.left_out_of_stop(local) != down.as_slice()
             || controller.stop_cluster(local, Who::default()).is_err()
         {
             return;

@@ -68,6 +68,10 @@ impl World {
         self.plan.think_ns = SLOW_NS;
         // A leader that is short of memory logs waiting commands without a turn.
         self.plan.command_bytes_max = self.plan.command_bytes_max.min(64);
+        // A channel stands still for ten retransmissions while it finds a small MTU, whatever its share is.
+        if let Some(network) = &mut self.plan.odd_network {
+            network.mtu.fill(usize::MAX);
+        }
         // A query holds up its own session until the leader has heard a quorum.
         self.clients[modest].queries = false;
         for client in 0..self.plan.clients {

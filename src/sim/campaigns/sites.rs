@@ -59,6 +59,19 @@ impl Plan {
         })
     }
 
+    /// The first and the last node of one of the two configured sites.
+    pub(crate) fn ends_of_site(&self, is_second: bool) -> [NodeId; 2] {
+        let mut nodes = (0..self.nodes).filter(|node| self.observers[*node] == is_second);
+        let first = nodes.next().expect("each site has a node");
+        [first, nodes.next_back().unwrap_or(first)].map(|node| NodeId(node as u16))
+    }
+
+    /// The present name of a configured site. The operator never moves its last node.
+    pub(crate) fn site_name(&self, sites: Sites, is_second: bool) -> SiteName {
+        let [_, last] = self.ends_of_site(is_second);
+        sites.of(last).unwrap_or(name(is_second))
+    }
+
     /// The extra delay of a path. Clients are near both sites.
     pub(crate) fn site_link_ns(&self, from: Endpoint, to: Endpoint) -> u64 {
         let (Endpoint::Node(from), Endpoint::Node(to)) = (from, to) else { return 0 };
@@ -74,9 +87,10 @@ impl World {
             return;
         }
         let period = self.now.0 * self.plan.pace / self.plan.site_period_ns;
-        let wanted = name(!period.is_multiple_of(2));
-        let controller = &mut self.process(node).controller;
-        if controller.members().list().sites().is_some_and(|sites| sites.active() != wanted) {
+        let controller = &mut self.machines[node].process.as_mut().expect("it runs").controller;
+        let Some(sites) = controller.members().list().sites() else { return };
+        let wanted = self.plan.site_name(sites, !period.is_multiple_of(2));
+        if sites.active() != wanted {
             // Only a leader accepts.
             let _ = controller.switch_site(local, wanted);
         }
@@ -90,7 +104,9 @@ impl World {
     ) -> Result<(), Violation> {
         let Some(sites) = after.sites() else { return Ok(()) };
         let before = *self.process(leader).controller.members().list();
-        let is_active = |node: &usize| name(self.plan.observers[*node]) == sites.active();
+        self.check_site_edit(&before, after)?;
+        let is_second_active = |sites: Sites| self.plan.site_name(sites, true) == sites.active();
+        let is_active = |node: &usize| self.plan.observers[*node] == is_second_active(sites);
         let votes = |list: &MemberList, node: usize| list.votes(NodeId(node as u16));
         let active = || (0..self.plan.nodes).filter(is_active);
         let has_majority =
@@ -104,7 +120,8 @@ impl World {
             let text = format!("node {leader} changes the vote of node {node}: {after:?}");
             return Err(Violation::new("site_switch", text));
         }
-        let turns = before.sites().is_some_and(|old| old.active() != sites.active());
+        let turns =
+            before.sites().is_some_and(|old| is_second_active(old) != is_second_active(sites));
         let reverses = turns && before.outgoing_voters().next().is_some();
         self.coverage.hit("site-switch-reversed", u64::from(reverses));
         let random = &mut self.nemesis.random;

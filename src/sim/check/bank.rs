@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crossbeam_channel::bounded;
+use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
 use super::{Checked, Violation};
 use crate::host::machine::Process;
 use crate::world::coverage::Coverage;
-use quorate_base::link::{EventKey, ServiceEvent};
+use quorate_base::link::outlet::{Delivery, Receipt};
+use quorate_base::link::{EventKey, EventReceiver, ServiceEvent};
 use quorate_base::types::Nanos;
 
 #[derive(Default)]
@@ -23,6 +24,15 @@ pub(crate) struct Bank {
     /// How long a call takes, ns.
     pub(crate) call_ns: u64,
     busy_until: Nanos,
+    /// The results without a receipt, each with its node.
+    results: Vec<(usize, Delivery, Receiver<Receipt>)>,
+}
+
+fn submit(events: &EventReceiver, delivery: Delivery, number: u64) -> Receiver<Receipt> {
+    let (sender, receipts) = bounded(1);
+    let is_taken = events.submit(delivery, &number.to_le_bytes(), &sender);
+    assert!(is_taken, "the core takes results faster than the bank answers");
+    receipts
 }
 
 impl Bank {
@@ -41,6 +51,7 @@ impl Bank {
             return Err(Violation::new("timers", format!("{id:x} was not due on node {node}")));
         }
         let events = &process.event_receiver;
+        self.repeat_refused_results(node, events);
         while events.takes_results()
             && now >= self.busy_until
             && let Some((delivery, event)) = events.try_take()
@@ -58,9 +69,25 @@ impl Bank {
                 coverage.hit("released-call-repeated", 1);
             }
             self.busy_until = now.plus(self.call_ns.max(1));
-            let is_taken = events.submit(delivery, &event.number().to_le_bytes(), &bounded(0).0);
-            assert!(is_taken, "the core takes results faster than the bank answers");
+            self.results.push((node, delivery, submit(events, delivery, event.number())));
         }
         Ok(())
+    }
+
+    /// Submits a result again if the log had no room for it, as the runtime's workers do.
+    fn repeat_refused_results(&mut self, node: usize, events: &EventReceiver) {
+        self.results.retain_mut(|(owner, delivery, receipts)| {
+            if *owner != node {
+                return true;
+            }
+            match receipts.try_recv() {
+                Ok(Receipt { number, is_finished: false }) if events.is_current(*delivery) => {
+                    *receipts = submit(events, *delivery, number);
+                    true
+                }
+                Ok(_) | Err(TryRecvError::Disconnected) => false,
+                Err(TryRecvError::Empty) => true,
+            }
+        });
     }
 }

@@ -25,6 +25,7 @@ mod log;
 mod output;
 mod room;
 mod sessions;
+pub(crate) mod slow_reports;
 
 use bank::Bank;
 use commands::Commands;
@@ -171,6 +172,16 @@ pub const CHECKERS: &[&str] = &[
     "key_rotation",
     "site_take_over",
     "catches_up",
+    "snapshot_request",
+    "snapshot_history",
+    "snapshot_rot",
+    "backup",
+    "restore",
+    "sole_voter",
+    "site_edit",
+    "new_address",
+    "schema",
+    "slow_report",
     "catch_up_frame",
     "liveness",
     "recovery",

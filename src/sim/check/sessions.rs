@@ -19,6 +19,7 @@ use super::commands::may_release_replies;
 use super::held_names::HeldNames;
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
+use crate::workload::old_clients::OLD_CLIENT;
 use quorate_base::frame::Kind;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::holder::HolderRecord;
@@ -33,6 +34,7 @@ use quorate_client::{CommandRange, Outcome, Takeover};
 use quorate_machine::service::hash::Fingerprint;
 use quorate_machine::service::{CloseReason, Rejection};
 use quorate_machine::session::possible_digests;
+use quorate_transport::channel::claimant::ID_BIT;
 
 /// A command is compared at least while fewer than this many follow it.
 const COMPARED: u64 = 1024;
@@ -266,12 +268,12 @@ impl Sessions {
 
     fn add_holder(&mut self, record: HolderRecord) -> Checked {
         let session = record.session();
-        let client = record.client();
+        let client = Some(record.client()).filter(|id| id & ID_BIT != 0).unwrap_or(OLD_CLIENT);
         let logged = self.logged.entry(session).or_default();
         logged.row = logged.row.or(record.is_named().then_some(session.0));
         let before = logged.holder.replace(client);
         logged.taken_at.insert(client, logged.commands.len() as u64);
-        if self.opened.contains(&client) && before != Some(client) {
+        if client != OLD_CLIENT && self.opened.contains(&client) && before != Some(client) {
             let text = format!("client {client:x} was replaced, and has session {session} again");
             return Err(Violation::new("fenced", text));
         }

@@ -80,7 +80,8 @@ impl World {
         let until = self.now.plus(random.below(longest_ns / self.plan.pace));
         let gives_up = random.below(3) == 0;
         let how = [None, Some(Claim::TakeOver), Some(Claim::Resend)][random.below(3) as usize];
-        let how = how.filter(|it| *it == Claim::Resend || self.has_fencing());
+        let may_take_over = self.has_fencing() && !self.plan.is_old_client(client);
+        let how = how.filter(|it| *it == Claim::Resend || may_take_over);
         self.trace.line(self.now, || format!("client {client}: leaves, and returns by {how:?}"));
         self.coverage.hit(if gives_up { "client-gives-up" } else { "client-dies" }, 1);
         let leaver = &mut self.clients[client];

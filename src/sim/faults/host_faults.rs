@@ -205,7 +205,7 @@ impl World {
     }
 
     /// Stops a node, mostly with the loss of its hot tier, and damages one of its segments.
-    fn damage_any_segment(&mut self, node: usize) {
+    pub(crate) fn damage_any_segment(&mut self, node: usize) {
         if self.faults.host.random.below(4) == 0 {
             self.crash(node);
         } else {

@@ -70,7 +70,7 @@ fn record(plan: &Plan, node: usize) -> ListedMember {
     let address = Endpoint::Node(node).address();
     let name = format!("node-{node}");
     let member = ListedMember::new(NodeId(node as u16), role, plan.priorities[node], &name);
-    member.at(address, address, address)
+    member.at(address, plan.control_address(node), address)
 }
 
 /// The configured member list.

@@ -17,6 +17,7 @@ pub(super) mod repair;
 pub(super) mod replay;
 pub(super) mod restricted_clients;
 pub(super) mod slow_commands;
+mod snapshot_rot;
 pub(super) mod stories;
 pub(super) mod takeovers;
 

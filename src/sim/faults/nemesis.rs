@@ -450,6 +450,7 @@ impl World {
                     self.clients.iter_mut().for_each(|client| client.allow(0));
                     self.restrict_one_client();
                 }
+                self.free_client_of_removed_node();
                 self.discard_stranded_logs();
                 if self.all_agree() && self.restricted_client_is_served() {
                     self.phase = Phase::Over;
@@ -486,6 +487,8 @@ impl World {
             self.begin_skipping()
         } else if self.plan.uses(Feature::Backlog) {
             self.begin_overload()
+        } else if self.plan.host_faults && self.plan.nodes == 1 {
+            self.begin_damage_of_sole_voter()
         } else {
             Ok(())
         }

@@ -6,7 +6,7 @@ use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Position};
 use quorate_control::repair::{RepairEvent, RepairOutput};
 use quorate_journal::parse_segment_name;
-use quorate_journal::repair::scrub::ScrubEvent;
+use quorate_journal::repair::scrub::{Flaw, ScrubEvent, Wrong};
 use quorate_journal::segment::files::first_segment;
 use quorate_journal::snapshot::snapshots;
 
@@ -125,6 +125,12 @@ impl World {
                 break;
             }
             while let Some(event) = process.repair_worker.poll_event() {
+                if let ScrubEvent::Flaw(Flaw { base, what: Wrong::Snapshot(_), file, .. }) = &event
+                    && let Some(worker) = &mut process.worker
+                {
+                    process.repair_worker.scrub().forget(file);
+                    worker.snapshotter.lose(*base);
+                }
                 // A whole scrub round that began after the corruption has found no damage.
                 if let ScrubEvent::Round(round) = &event
                     && round.flaws == 0

@@ -18,8 +18,16 @@ const REPLIES_MIN: u64 = 3;
 
 pub(crate) struct Restrictions {
     random: Prng,
-    /// The client that is restricted in the last phase, and the reply count that it must reach.
-    last: Option<(usize, u64)>,
+    last: Option<LastRestriction>,
+}
+
+/// The restriction of the convergence phase.
+#[derive(Clone, Copy)]
+struct LastRestriction {
+    client: usize,
+    reachable: usize,
+    /// The reply count that the client must reach.
+    enough: u64,
 }
 
 impl Restrictions {
@@ -69,16 +77,24 @@ impl World {
         self.restrict_client(client, reachable, true);
         let restricted = &mut self.clients[client];
         restricted.budget += 2 * REPLIES_MIN * BATCH_COMMANDS_MAX;
-        self.faults.restrictions.last = Some((client, restricted.answered + REPLIES_MIN));
+        let enough = restricted.answered + REPLIES_MIN;
+        self.faults.restrictions.last = Some(LastRestriction { client, reachable, enough });
+    }
+
+    /// Frees the restricted client if its node turns out to be removed. Only a leader shows that, and
+    /// there may have been none when the node was chosen.
+    pub(crate) fn free_client_of_removed_node(&mut self) {
+        let last = self.faults.restrictions.last.filter(|it| !self.belongs(it.reachable));
+        if let Some(LastRestriction { client, reachable, .. }) = last {
+            self.restrict_client(client, reachable, false);
+            self.faults.restrictions.last = None;
+        }
     }
 
     /// Whether the restricted client, if there is one, has had enough replies.
     pub(crate) fn restricted_client_is_served(&self) -> bool {
         assert!(matches!(self.phase, Phase::Whole { .. }), "there is none before");
-        self.faults
-            .restrictions
-            .last
-            .is_none_or(|(client, enough)| self.clients[client].answered >= enough)
+        self.faults.restrictions.last.is_none_or(|it| self.clients[it.client].answered >= it.enough)
     }
 }
 

@@ -23,6 +23,7 @@ thread_local! {
     static ACTIVE: Cell<Option<SlowCommands>> = const { Cell::new(None) };
     static COST_NS: Cell<[u64; CLIENTS_MAX]> = const { Cell::new([0; CLIENTS_MAX]) };
     static SLOW_QUERY: Cell<Option<QueryId>> = const { Cell::new(None) };
+    static QUERY_NS: Cell<u64> = const { Cell::new(0) };
     static SPENT_NS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -68,6 +69,7 @@ pub(crate) fn run_query(asked: Asked<'_>, query: &mut (dyn FnMut() + Send)) -> R
     if cost_ns > 0 {
         SPENT_NS.set(SPENT_NS.get() + cost_ns);
         SLOW_QUERY.set(Some(asked.id));
+        QUERY_NS.set(QUERY_NS.get().max(cost_ns));
     }
     Ran { has_panicked: panics, ns: cost_ns }
 }
@@ -80,6 +82,7 @@ impl World {
         ACTIVE.set(slow);
         SPENT_NS.set(0);
         SLOW_QUERY.set(None);
+        QUERY_NS.set(0);
         let load = self.plan.load;
         COST_NS.set(load.cost_ns);
         let process = self.process(node);
@@ -107,6 +110,16 @@ impl World {
         let end = process.shared.words().applied.swap(before, Relaxed);
         process.applying = Some(Applying { since, query: SLOW_QUERY.get(), end });
     }
+}
+
+/// The time that the core's last cycle has spent in the service.
+pub(crate) fn spent_ns() -> u64 {
+    SPENT_NS.get()
+}
+
+/// The time of that cycle's slowest query.
+pub(crate) fn query_ns() -> u64 {
+    QUERY_NS.get()
 }
 
 /// The core's cycle is over. What the checkers and the other threads apply takes no time.

@@ -42,6 +42,7 @@ const EXCLUSIONS: &[Exclusion] = &[
             BadDisks,
             KeyRotation,
             NarrowLink,
+            SnapshotRot,
             SiteTakeOver,
             Contention,
             ClusterStop,
@@ -59,14 +60,8 @@ const EXCLUSIONS: &[Exclusion] = &[
         reason: "the scripts' checkers compare the rival logs from their beginning",
     },
     Exclusion {
-        these: &[Histories],
-        features: &[LongCommands],
-        faults: &[],
-        reason: "with logs of several segments on replaced disks, the nodes' advice does not always restore service",
-    },
-    Exclusion {
         these: &[Short],
-        features: &[Quiet, Retention, FarObservers],
+        features: &[Quiet],
         faults: &[Fault::Nap],
         reason: "a run of one second is over before these take effect",
     },
@@ -114,7 +109,7 @@ const EXCLUSIONS: &[Exclusion] = &[
     },
     Exclusion {
         these: &[QuorumLoss],
-        features: &[MemberChanges, Sites, FarObservers],
+        features: &[MemberChanges, Sites],
         faults: &[],
         reason: "the simulated operator chooses the survivor and restores the voters from the configured list",
     },
@@ -135,6 +130,18 @@ const EXCLUSIONS: &[Exclusion] = &[
         features: &[SlowHandler],
         faults: &[],
         reason: "the modest client emits events, so it rightly waits for room in a small queue",
+    },
+    Exclusion {
+        these: &[Backups],
+        features: &[DesignatedPrimary, Streams, Histories],
+        faults: &[],
+        reason: "committed entries may be given up, so an entry's number does not name one state",
+    },
+    Exclusion {
+        these: &[OldClients],
+        features: &[Names, Takeovers, StrictOrder, Histories],
+        faults: &[],
+        reason: "an old client has no names, take-overs or strict order, and tells no histories apart",
     },
     Exclusion {
         these: &[Upgrade],

@@ -28,18 +28,24 @@ struct Row {
     percent: u64,
     /// The features that it brings with it.
     needs: &'static [Feature],
+    /// It is drawn only in runs that have its needs anyway, so it makes those no more frequent.
+    is_variant: bool,
     /// The smallest and the largest cluster that draws it.
     nodes: (usize, usize),
     set_up: fn(&mut Plan),
 }
 
 const fn row(name: &'static str, percent: u64) -> Row {
-    Row { name, percent, needs: &[], nodes: (1, NODES_MAX), set_up: |_| {} }
+    Row { name, percent, needs: &[], is_variant: false, nodes: (1, NODES_MAX), set_up: |_| {} }
 }
 
 impl Row {
     const fn needs(self, needs: &'static [Feature]) -> Self {
         Self { needs, ..self }
+    }
+
+    const fn variant_of(self, needs: &'static [Feature]) -> Self {
+        Self { needs, is_variant: true, ..self }
     }
 
     const fn nodes(self, least: usize, most: usize) -> Self {
@@ -83,6 +89,10 @@ features! {
     SmallMemory = row("small-memory", 12).set_up(Plan::set_up_small_memory),
     /// Nodes take snapshots and delete old log.
     Retention = row("retention", 20).needs(&[SmallMemory]).set_up(Plan::set_up_retention),
+    /// A snapshot has several pieces of a transfer.
+    LargeSnapshots = row("large-snapshots", 50).variant_of(&[Retention]),
+    /// The newest snapshot of a running node is corrupted.
+    SnapshotRot = row("snapshot-rot", 50).variant_of(&[Retention]),
     /// Members are added, removed, promoted and demoted.
     MemberChanges = row("member-changes", 14).nodes(3, 7).set_up(Plan::allow_member_changes),
     /// One of two voters may continue alone.
@@ -98,6 +108,10 @@ features! {
     Effects = row("effects", 30),
     /// The service publishes messages.
     Publishing = row("publishing", 25),
+    /// The service has a schema, which leaders record in several entries.
+    Schema = row("schema", 20),
+    /// Leaders report their slow entries, and what those waited for.
+    SlowReports = row("slow-reports", 20),
 
     /// A run of about a second, with short timeouts and frequent faults.
     Short = row("short", 0).set_up(Plan::set_up_short),
@@ -142,6 +156,8 @@ features! {
     Deadlines = row("deadlines", 25),
     /// Clients claim each other's sessions.
     Takeovers = row("takeovers", 25),
+    /// Every other client is of a release before 0.1.3, whose hellos have no id.
+    OldClients = row("old-clients", 20),
     /// Clients open their sessions with a name.
     Names = row("names", 15),
     /// The operator ends names, and changes what happens to expired ones.
@@ -175,6 +191,14 @@ features! {
     HeldNames = row("held-names", 10).needs(&[NameChanges, Revocations]),
     /// One member's link has a limited bandwidth, and it must catch up under load.
     NarrowLink = row("narrow-link", 12).nodes(2, 7),
+    /// The operator asks for snapshots, and the nodes keep a history of superseded ones.
+    SnapshotRequests = row("snapshot-requests", 50).variant_of(&[Retention]),
+    /// The operator takes backups, and restores one to a point on a spare host.
+    Backups = row("backups", 15),
+    /// The operator renames the sites, and moves a member to a new site and back.
+    SiteEdits = row("site-edits", 60).variant_of(&[Sites]),
+    /// The operator gives one member another address, and then all of them.
+    NewAddresses = row("new-addresses", 50).variant_of(&[MemberChanges]),
 
     /// After the faults, busy clients overload the service beside one that asks for little.
     Contention = row("contention", 12).needs(&[Crowd]).set_up(Plan::set_up_contention),

@@ -86,6 +86,9 @@ impl Overrides {
         let is_drawn = |feature: &Feature| plan.chance(feature.name(), feature.row().percent);
         let mut drawn: Vec<_> =
             Feature::ALL.iter().copied().filter(is_drawn).filter(is_allowed).collect();
+        let bases = self.with.iter().chain(drawn.iter().filter(|it| !it.row().is_variant));
+        let bases: Features = bases.flat_map(|base| base.with_needs().iter()).collect();
+        drawn.retain(|it| !it.row().is_variant || it.row().needs.iter().all(|it| bases.has(*it)));
         drawn.sort_by_key(|feature| plan.below(&format!("{}-order", feature.name()), u64::MAX));
         drawn
     }

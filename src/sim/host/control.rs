@@ -36,10 +36,17 @@ impl Process {
         self.controller.handle(self.cycle_at, input);
     }
 
+    /// Tells the controller the addresses in use, which differ from the log's after `readdress`.
+    pub(crate) fn update_addresses(&mut self) {
+        let list = self.controller.members().addressed();
+        self.handle(Input::Addresses(&list));
+    }
+
     /// Passes on the member lists that the core has sent.
     fn receive_lists(&mut self) {
         while let Some(list) = mail(&self.control_link.from_lists) {
             self.handle(Input::Members(&list));
+            self.update_addresses();
             let members = self.controller.members();
             let nodes = || members.list().members().map(ListedMember::node);
             self.repairs.set_nodes(members.own(), nodes());
@@ -175,7 +182,7 @@ impl World {
         local: Nanos,
         received: &[u8],
     ) -> Result<(), Violation> {
-        let process = self.process(node);
+        let process = self.machines[node].process.as_mut().expect("it runs");
         let ours = |bytes: &[u8]| is_ours(bytes, GROUP);
         let Some(bytes) = process.guard.strip(received, ours, |_| false) else { return Ok(()) };
         if process.guard.is_keyed() && ours(bytes) {
@@ -187,7 +194,7 @@ impl World {
         // Leaders are exempt: one that learns of a newer term campaigns again, in a higher term.
         let backed_another =
             election.backs_leader(local) && !election.leads() && !election.is_led_by(from);
-        let address = Endpoint::Node(usize::from(from.0)).address();
+        let address = self.plan.control_address(usize::from(from.0));
         let admission = process.controller.receive(local, address, &datagram);
         let (Admission::Admitted, Datagram::Election(envelope, _)) = (admission, datagram) else {
             self.trace.line(self.now, || format!("node {node}: {admission:?}: from node {from}"));
@@ -353,16 +360,19 @@ impl World {
     fn send_datagram(
         &mut self,
         node: usize,
-        to: SocketAddr,
+        address: SocketAddr,
         datagram: &Datagram,
     ) -> Result<(), Violation> {
-        let Endpoint::Node(to) = Endpoint::at(to) else { unreachable!("members are nodes") };
+        let Endpoint::Node(to) = Endpoint::at(address) else { unreachable!("members are nodes") };
         match datagram {
             Datagram::Election(envelope, _) => {
                 self.trace.line(self.now, || format!("node {node}: to {to} {envelope:?}"));
                 self.check_vote(node, envelope, NodeId(to as u16))?;
             }
             other => self.trace.line(self.now, || format!("node {node}: to {to} {other:?}")),
+        }
+        if address != self.plan.control_address(to) {
+            return Ok(()); // the node has moved away
         }
         let wall = self.machines[node].clock.wall(self.now);
         let mut bytes = datagram.encode(GROUP, wall).as_bytes().to_vec();

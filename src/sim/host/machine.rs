@@ -16,12 +16,14 @@ use super::retention::Worker;
 use super::startup_repair::Repairing;
 use crate::campaigns::finalize::Finalizing;
 use crate::campaigns::skipping::Poison;
+use crate::check::slow_reports::SlowReports;
 use crate::faults::identities::identity_link;
 use crate::faults::members::configured;
 use crate::features::Feature;
 use crate::operator::keys::RotationHandler;
 use crate::operator::tie_breakers::REBOOT_NS;
 use crate::workload::ledger::Ledger;
+use crate::workload::schema::SchemaWatch;
 use crate::workload::service::SimService;
 use crate::world::keyed::{Witness, guard};
 use crate::world::plan::Plan;
@@ -36,6 +38,7 @@ use quorate_base::frame::identities::ChangeRecord;
 use quorate_base::frame::levels::BACKUP_MARKERS;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
+use quorate_base::generations::may_be_forced_on;
 use quorate_base::link::calls::CallChannels;
 use quorate_base::link::{
     ControlLink, CoreWakers, DurabilityLevel, EventReceiver, HardState, NoWake, Shared,
@@ -55,16 +58,16 @@ use quorate_control::monitor::clock::ClockGuard;
 use quorate_control::output::Restart;
 use quorate_control::repair::Repairs;
 use quorate_handoff::ClusterLocations;
-use quorate_journal::output::OUTPUT_FOLDER;
-use quorate_journal::output::QueueWakers;
-use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings};
+use quorate_journal::output::{OUTPUT_FOLDER, OutputSettings, QueueWakers};
+use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, VoterHints};
 use quorate_journal::repair::scrub::ScrubSettings;
 use quorate_journal::repair::worker::RepairWorker;
 use quorate_journal::segment::allocator::SegmentAllocator;
 use quorate_journal::snapshot::SNAPSHOT_FOLDER;
+use quorate_journal::snapshot::history::HISTORY_FOLDER;
 use quorate_journal::snapshot::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
 use quorate_journal::snapshot::outgoing::Outgoing;
-use quorate_journal::state::node_state::{BootId, NodeStateStore};
+use quorate_journal::state::node_state::{BootId, NodeState, NodeStateStore};
 use quorate_journal::state::start_notes::StartNotes;
 use quorate_journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use quorate_journal::sync::{Syncer, SyncerSettings};
@@ -184,6 +187,10 @@ pub(crate) struct Process {
     pub(crate) witness: Witness,
     /// `None` in runs without a key rotation.
     pub(crate) rotation: Option<RotationHandler>,
+    /// `None` in runs without a schema.
+    pub(crate) schema: Option<SchemaWatch>,
+    /// `None` in runs without reports of slow entries.
+    pub(crate) slow_reports: Option<Box<SlowReports>>,
 }
 
 /// The progress of a clean stop.
@@ -250,6 +257,8 @@ pub(crate) struct Opened {
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(crate) struct Machine {
     pub(crate) node: usize,
+    /// [`GROUP`], unless a backup was restored here as a new cluster.
+    pub(crate) group: GroupId,
     pub(crate) disk: MemoryDisk,
     pub(crate) segment_bytes: u64,
     pub(crate) tier: HeapHotTier,
@@ -322,6 +331,7 @@ impl Machine {
     pub(crate) fn new(node: usize, plan: &Plan, clock: Clock, poison: &Arc<Poison>) -> Self {
         Self {
             node,
+            group: GROUP,
             disk: MemoryDisk::new(),
             segment_bytes: plan.segment_bytes,
             tier: HeapHotTier::new(plan.segment_bytes, 1),
@@ -417,17 +427,29 @@ impl Machine {
 
     pub(crate) fn recovery_settings(&self, plan: &Plan) -> RecoverySettings {
         let mut settings =
-            RecoverySettings::new(GROUP, NodeId(self.node as u16), plan.segment_bytes);
+            RecoverySettings::new(self.group, NodeId(self.node as u16), plan.segment_bytes);
         settings.hot_bytes = 2 * plan.window_bytes;
         // Simulated logs are short, so odd nodes skip old segments as they would with a long log.
         if self.node % 2 == 1 {
             settings.read_back_bytes = 0;
         }
         settings.mutants = plan.mutants();
-        settings.known_names =
-            [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER].map(str::to_owned).into();
+        settings.known_names = [SNAPSHOT_FOLDER, HISTORY_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER]
+            .map(str::to_owned)
+            .into();
         settings.known_names.extend(BACKUP_MARKERS.map(|(_, marker)| marker.to_owned()));
         settings
+    }
+
+    pub(crate) fn voter_hints(&self, plan: &Plan, state: Option<&NodeState>) -> VoterHints {
+        let own = NodeId(self.node as u16);
+        let has_opened = |state: &NodeState| {
+            state.founded && !state.left && may_be_forced_on(own, state.leadership.generation)
+        };
+        VoterHints {
+            configured_alone: plan.voters().eq([self.node]),
+            opened_generation: state.is_some_and(has_opened),
+        }
     }
 
     /// Runs recovery, then starts the process.
@@ -450,8 +472,8 @@ impl Machine {
         })?;
         let was_voter = store.state().is_some_and(|state| !state.provisional);
         let observer = plan.observers[self.node] && !plan.sites;
-        // No simulated operator accepts the loss of synced entries.
-        let start = RecoveryStart { boot, observer, hints: None };
+        let hints = Some(self.voter_hints(plan, store.state().as_ref()));
+        let start = RecoveryStart { boot, observer, hints };
         let Recovery { mut recovered, rollback, is_observer } =
             recover(&self.disk, &mut self.tier, &settings, &store, start)?;
         if let Some(why) = self.alone.take() {
@@ -501,11 +523,12 @@ impl Machine {
         state.fix_room(COMMAND_BYTES_MAX, |limit| plan.room(limit).filter(|_| self.has_room));
         let fresh = || state_of(Ledger::of(plan, Arc::default(), build));
         let output = output_wake.map(|flag| OutputSetup {
-            settings: plan.output_settings(),
+            settings: OutputSettings { group: self.group, ..plan.output_settings() },
             wakers: QueueWakers { core: Arc::new(NoWake), writer: flag.clone() },
             fresh: &fresh,
         });
-        let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
+        let log =
+            ReplayLog { disk: &self.disk, group: self.group, segment_bytes: plan.segment_bytes };
         let (action, error) = match replay(&log, recovered, &self.files, &mut state, output, drop) {
             Ok(replay) => return Ok((state, replay)),
             Err(ReplayFailure::File(error)) => unreachable!("the files are in memory: {error}"),
@@ -622,6 +645,8 @@ impl Machine {
             names: name_channels,
             ask_version_at: Nanos(0),
             recorder,
+            schema: plan.uses(Feature::Schema).then(|| SchemaWatch::new(core.watch_schema())),
+            slow_reports: plan.uses(Feature::SlowReports).then(Box::default),
             locations: core.state().locations().clone(),
             masters: ClusterLocations::default(),
             core,

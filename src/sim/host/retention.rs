@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use super::machine::{GROUP, Machine};
 use crate::campaigns::backlog::SlowReplay;
+use crate::operator::snapshots::SnapshotRequests;
 use crate::workload::ledger::Ledger;
 use crate::workload::service::SimService;
 use crate::world::World;
@@ -34,6 +35,7 @@ pub(crate) struct Worker {
     pub(crate) has_failed: bool,
     /// Set on one node in the overload phase. Any other replay takes no time.
     pub(crate) slow: Option<SlowReplay>,
+    pub(crate) requests: SnapshotRequests,
 }
 
 impl Worker {
@@ -71,6 +73,10 @@ impl Worker {
         if plan.mutants().has(quorate_base::mutants::Mutant::GrowThroughImage) {
             snapshotter.plant(plan.mutants());
         }
+        if let Some(bytes_max) = plan.snapshot_history_bytes() {
+            snapshotter.keep_history(true);
+            retainer.history.bytes_max = bytes_max;
+        }
         snapshotter.wait_for(output.clone());
         retainer.wait_for(output.clone());
         Some(Self {
@@ -79,6 +85,7 @@ impl Worker {
             stopped: None,
             has_failed: false,
             slow: None,
+            requests: SnapshotRequests::default(),
             peer_progress: PeerProgress::new(NodeId(*node as u16), nodes),
         })
     }
@@ -104,11 +111,15 @@ impl World {
         }
         while let Some(event) = worker.snapshotter.poll_event() {
             taken += u64::from(matches!(event, SnapshotEvent::Taken { .. }));
+            worker.requests.see(&event);
             if let SnapshotEvent::Failed { error, .. } = event {
                 worker.has_failed = true;
                 let why = error.get_ref().and_then(|why| why.downcast_ref().copied());
                 worker.stopped = worker.stopped.or(why);
             }
+        }
+        if taken > 0 {
+            worker.retainer.check_now();
         }
         let members: Vec<_> = worker.peer_progress.iter().collect();
         worker.retainer.step(local, Timestamp(local.0), &members, &mut |_| Ok(()));

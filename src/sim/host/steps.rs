@@ -57,6 +57,7 @@ impl World {
     fn step_core(&mut self, node: usize) -> Result<(), Violation> {
         let (now, at) = (self.now, self.machines[node].clock.local(self.now));
         let applied = self.begin_timed_cycle(node);
+        self.begin_reported_cycle(node, at)?;
         let process = self.process(node);
         let work = process.core.step(Now { at, time: process.clock_guard.time(now) });
         slow_commands::stop_clock();
@@ -102,6 +103,7 @@ impl World {
             _ => {}
         }
         self.end_timed_cycle(node, applied);
+        self.end_reported_cycle(node);
         self.transmit(Endpoint::Node(node));
         if control {
             self.wake_soon(node, Part::Control);
@@ -259,7 +261,8 @@ impl World {
     /// Starts a node's process, unless it is running or must stay down.
     pub(crate) fn start(&mut self, node: usize) -> Result<(), Violation> {
         let is_down = self.lost.as_ref().is_some_and(|lost| lost.is_down(node))
-            || self.group_end.as_ref().is_some_and(|end| end.has_ended(node));
+            || self.group_end.as_ref().is_some_and(|end| end.has_ended(node))
+            || self.operator.keeps_down(node);
         if !self.machines[node].is_down() || is_down {
             return Ok(());
         }
@@ -295,6 +298,7 @@ impl World {
                 self.coverage.hit("torn-tail", u64::from(started.torn));
                 self.coverage.hit("went-on-alone", u64::from(started.opened.is_some()));
                 self.checks.started(node, &started)?;
+                self.begin_readdressing(node);
                 self.group_end.as_ref().map_or(Ok(()), |end| end.starts(node, &started))?;
                 self.faults.corruption.since[node] = None; // recovery found no corruption
                 self.coverage.hit("lost-segment-noticed", started.rolled_back.into());

@@ -4,32 +4,47 @@
 //! checkers watch. Once the faults have ended, the operator works through *chores*, one after the other.
 //! A chore waits for the result that the manual promises, and reports a violation after its deadline.
 
+mod accepted_loss;
+mod addresses;
+mod backups;
 mod discards;
 mod disks;
 mod held_names;
 pub(crate) mod keys;
 mod narrow_link;
 mod settings;
+mod site_edits;
+pub(crate) mod snapshots;
 mod take_over;
 pub(crate) mod tie_breakers;
 
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
 use crate::features::Feature;
+use crate::host::machine::Part;
 use crate::world::World;
 use crate::world::plan::Plan;
+use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Discarded;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId};
+use quorate_control::changes::MembershipChange;
+use quorate_control::sites::edit::SiteEdit;
 use quorate_replica::RoleState;
 
 /// The features that have chores.
-const DUTIES: [Feature; 5] = [
+const DUTIES: [Feature; 11] = [
     Feature::Failback,
     Feature::BadDisks,
     Feature::TieBreakers,
     Feature::KeyRotation,
     Feature::NarrowLink,
+    Feature::SnapshotRequests,
+    Feature::SnapshotRot,
+    Feature::Backups,
+    Feature::SiteEdits,
+    Feature::NewAddresses,
+    Feature::Schema,
 ];
 
 /// Gets the time for which it has waited, ns. Returns whether it is done.
@@ -42,6 +57,19 @@ const AFTER_THE_FAULTS: &[Chore] = &[
     World::await_tie_breaker,
     World::silence_tie_breaker,
     World::await_tie_breaker,
+    World::await_steady_cluster,
+    World::await_schema,
+    World::await_pruned_history,
+    World::await_good_snapshots,
+    World::restore_on_spare_host,
+    World::assign_new_site,
+    World::assign_old_site,
+    World::stop_moving_member,
+    World::move_member,
+    World::await_steady_cluster,
+    World::stop_for_readdress,
+    World::readdress,
+    World::await_readdressed,
     World::await_steady_cluster,
     World::try_narrow_link,
     World::await_steady_cluster,
@@ -64,6 +92,13 @@ pub(crate) struct Operator {
     shown_discards: Vec<(NodeId, Discarded)>,
     link: Option<narrow_link::Trial>,
     take_over: take_over::TakeOver,
+    rename_at: Nanos,
+    /// Bit mask of the nodes that the operator has stopped.
+    down: u32,
+    /// Bit mask of the nodes whose configured addresses override the logged ones.
+    readdressed: u32,
+    backups: backups::Backups,
+    sole_voter: Option<accepted_loss::Before>,
 }
 
 impl Operator {
@@ -81,7 +116,16 @@ impl Operator {
             shown_discards: Vec::new(),
             link: None,
             take_over: take_over::TakeOver::default(),
+            rename_at: Nanos(0),
+            down: 0,
+            readdressed: 0,
+            backups: backups::Backups::default(),
+            sole_voter: None,
         }
+    }
+
+    pub(crate) const fn keeps_down(&self, node: usize) -> bool {
+        self.down >> node & 1 == 1
     }
 
     /// The time of the next of about `count` actions that are spread over the faults.
@@ -96,6 +140,11 @@ impl World {
         self.change_settings(node);
         self.spoil_disk(node);
         self.release_names(node);
+        self.rename_site(node);
+        self.follow_addresses(node);
+        self.watch_schema(node)?;
+        self.request_snapshot(node)?;
+        self.take_backup(node)?;
         self.watch_always_follower(node)?;
         self.rotate_keys(node)
     }
@@ -143,7 +192,7 @@ impl World {
     }
 
     /// The result of a chore that is not done: it goes on waiting, unless it `is_late`.
-    fn keep_waiting(
+    pub(crate) fn keep_waiting(
         &self,
         is_late: bool,
         checker: &'static str,
@@ -163,7 +212,7 @@ impl World {
     }
 
     /// The leader, if it serves and every other member follows it.
-    fn steady_leader(&self) -> Option<usize> {
+    pub(crate) fn steady_leader(&self) -> Option<usize> {
         let leader = self.leader().filter(|node| self.is_open_leader(*node))?;
         let voters = self.voters();
         let follows = |node: usize| {
@@ -182,6 +231,31 @@ impl World {
             return Ok(true);
         }
         self.keep_waiting(waited_ns > AGREE_NS, "liveness", "a member does not follow")
+    }
+
+    /// Stops a node, which its supervisor then does not restart.
+    fn keep_down(&mut self, node: usize) {
+        self.operator.down |= 1 << node;
+        self.stop(node);
+    }
+
+    /// Whether the member list of every running member has this property.
+    fn all_lists(&self, has: impl Fn(&MemberList) -> bool) -> bool {
+        let members = self.machines.iter().filter(|machine| self.belongs(machine.node));
+        let mut running = members.filter_map(|machine| machine.process.as_ref());
+        running.all(|process| has(process.controller.members().list()))
+    }
+
+    /// Asks `leader` for a change, unless another one is in progress.
+    fn ask_for_change(&mut self, leader: usize, change: MembershipChange, edit: Option<SiteEdit>) {
+        let local = self.machines[leader].clock.local(self.now);
+        let changes = self.process(leader).controller.members_mut();
+        if changes.ask(local, change, Nanos::SECOND).is_ok() {
+            edit.into_iter().for_each(|edit| changes.set_site_edit(edit));
+            self.trace
+                .line(self.now, || format!("node {leader}: is to change {change:?} {edit:?}"));
+            self.wake_soon(leader, Part::Control);
+        }
     }
 
     fn allow_commands(&mut self, count: u64) {

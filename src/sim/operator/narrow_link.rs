@@ -14,6 +14,8 @@ use quorate_base::types::{Nanos, Position};
 /// The mean size of all commands between two runs of the chore, which makes 400 kB a second.
 const LOOK_BYTES: usize = 8000;
 const SLOW_COMMAND_BYTES: usize = 16;
+/// A far member takes over a second to install a snapshot. Retention must keep the log of that time.
+const FAR_LOAD_DIVISOR: usize = 8;
 const THINK_NS: u64 = 3 * Nanos::MILLISECOND;
 const AWAY_NS_MAX: u64 = 2 * Nanos::SECOND;
 /// The longest round of a member that has caught up.
@@ -56,6 +58,9 @@ impl World {
             let enough = if is_brief { self.plan.window_bytes } else { enough };
             if grown > enough || waited_ns > AWAY_NS_MAX {
                 self.paths.heal();
+                if self.plan.retention_bytes > 0 && self.plan.far.0 > 0 {
+                    self.plan.command_bytes_max /= FAR_LOAD_DIVISOR;
+                }
                 if self.plan.chance("slow-link", 35) {
                     self.paths.narrow.slow_down();
                     self.plan.command_bytes_max = SLOW_COMMAND_BYTES;

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::guest::Requests;
 use super::library::{Entry, Library};
+use super::old_clients::OLD_CLIENT;
 use super::reader::Wrote;
 use super::requests::{Commands, Question};
 use crate::check::{Note, Noted};
@@ -373,7 +374,9 @@ impl SimClient {
                 let ticket = self.library.ticket();
                 let claimed = self.first_ticket.is_some() || self.name.is_some();
                 self.first_ticket = self.first_ticket.or(ticket);
-                self.opened = ticket.map(|ticket| ticket.session()).zip(self.library.id());
+                let id =
+                    plan.is_old_client(self.number).then_some(OLD_CLIENT).or(self.library.id());
+                self.opened = ticket.map(|ticket| ticket.session()).zip(id);
                 self.note(Noted::Opened { claimed, takeover: self.library.takeover().cloned() });
             }
             _ if self.must_take_over() && self.is_satisfied() && !self.closes => {

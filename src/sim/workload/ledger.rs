@@ -11,13 +11,15 @@ use std::sync::Arc;
 use crate::campaigns::skipping::Poison;
 use crate::features::Feature;
 use crate::workload::requests::Question;
+use crate::workload::schema::Schema;
 use crate::world::plan::Plan;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::limits::LANE_PIECE_BYTES;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_machine::service::hash::Fingerprint;
 use quorate_machine::service::image::{read_start, read_words, write_start, write_words};
-use quorate_machine::service::{Context, Rejection, Reply, Service};
+use quorate_machine::service::{Context, Rejection, Reply, Service, TextForm};
 use quorate_replica::apply::current_entry;
 
 const MAGIC: [u8; 4] = *b"QSIM";
@@ -48,6 +50,9 @@ pub(crate) struct Ledger {
     publishes: bool,
     /// See [`Ledger::padding`].
     padding_bytes: usize,
+    /// The bytes that a snapshot has after the state, in place of a larger one.
+    ballast_bytes: usize,
+    schema: Option<&'static Schema>,
     /// Mixed into the state hash. A nonzero value simulates divergence.
     twist: Arc<AtomicU64>,
     /// The newest version that this build runs, and the one in force. Version 2 hashes commands
@@ -70,7 +75,19 @@ impl Ledger {
         let effects = plan.uses(Feature::Effects);
         let publishes = plan.uses(Feature::Publishing);
         let padding_bytes = plan.load.padding_bytes;
-        Self { effects, publishes, padding_bytes, twist, build, in_force: build, ..Self::default() }
+        let is_large = plan.uses(Feature::LargeSnapshots);
+        let pieces = if is_large { plan.pick("snapshot-pieces", &[1, 2, 5]) } else { 0 };
+        Self {
+            effects,
+            publishes,
+            padding_bytes,
+            ballast_bytes: pieces * LANE_PIECE_BYTES as usize,
+            schema: plan.uses(Feature::Schema).then(|| Schema::of_build(build)),
+            twist,
+            build,
+            in_force: build,
+            ..Self::default()
+        }
     }
 
     /// The same ledger in a build that has a defect.
@@ -180,6 +197,9 @@ impl Service for Ledger {
     fn versions(&self) -> core::ops::RangeInclusive<u32> {
         1..=self.build
     }
+    fn text_form(&self) -> Option<&dyn TextForm> {
+        self.schema.map(|schema| schema as &dyn TextForm)
+    }
     fn set_version(&mut self, version: u32) {
         self.in_force = version;
     }
@@ -262,7 +282,8 @@ impl Service for Ledger {
             self.results.iter().try_for_each(|number| write_words(writer, &[*number]))?;
         }
         write_words(writer, &[self.fired, self.pending.len() as u64])?;
-        self.pending.iter().try_for_each(|(id, due)| write_words(writer, &[*id, due.0]))
+        self.pending.iter().try_for_each(|(id, due)| write_words(writer, &[*id, due.0]))?;
+        writer.write_all(&vec![self.hash as u8; self.ballast_bytes])
     }
     fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
         read_start(reader, MAGIC, VERSION)?;
@@ -282,8 +303,10 @@ impl Service for Ledger {
             let [id, due] = read_words(reader)?;
             pending.insert(id, Timestamp(due));
         }
-        let (wrong, before) = (None, core::mem::take(self));
-        *self = Self { entries, hash, pending, fired, wrong, results, inherited, ..before };
+        let mut ballast = vec![0; self.ballast_bytes];
+        reader.read_exact(&mut ballast)?;
+        let before = core::mem::take(self);
+        *self = Self { entries, hash, pending, fired, wrong: None, results, inherited, ..before };
         self.begin();
         Ok(())
     }

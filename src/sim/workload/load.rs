@@ -135,7 +135,8 @@ impl Plan {
             self.in_flight = self.pick("crowd-in-flight", &[4, 16, 64, SESSION_IN_FLIGHT_MAX]);
         }
         if self.is_scripted() || self.uses(Feature::Quiet) {
-            self.think_ns = self.think_ns * self.clients as u64 / before;
+            // Each client must send several commands within the deadline of a phase.
+            self.think_ns = (self.think_ns * self.clients as u64 / before).min(Nanos::SECOND);
         } else {
             self.think_ns = self.pick("crowd-think", &[2, 5, 15]) * Nanos::MILLISECOND;
             self.chaos_ns = self.chaos_ns.min(3 * Nanos::SECOND);

@@ -6,6 +6,8 @@ pub mod guest;
 pub(super) mod ledger;
 pub(super) mod library;
 pub(super) mod load;
+pub(super) mod old_clients;
 pub(super) mod reader;
 pub(super) mod requests;
+pub(super) mod schema;
 pub(super) mod service;

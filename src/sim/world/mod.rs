@@ -344,6 +344,7 @@ impl World {
             Event::Rot => {
                 self.draw_rot();
                 self.rot_running();
+                self.rot_snapshot();
             }
             Event::Hint { node, about } => self.hint_arrives(node, about),
             Event::FalseHints => {

@@ -10,7 +10,7 @@ use crate::faults::stories::Story;
 use crate::features::{Feature, Features, Overrides};
 use crate::workload::guest::Guest;
 use crate::workload::load::Load;
-use quorate_base::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
+use quorate_base::limits::{NODES_MAX, SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
 use quorate_base::link::{Durability, DurabilityLevel};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::prng::Prng;
@@ -133,6 +133,8 @@ pub struct Plan {
     pub raises_limits: bool,
     /// A slow bank takes the calls, and the operator restores backups. Some history runs set it.
     pub(crate) pays: bool,
+    /// By node: how often the operator has given it another control address.
+    pub(crate) moves: [u8; NODES_MAX],
 }
 
 /// The denominator of probabilities.
@@ -229,6 +231,7 @@ impl Plan {
             streams: false,
             raises_limits: false,
             pays: false,
+            moves: [0; NODES_MAX],
         }
     }
 
@@ -339,7 +342,9 @@ impl Plan {
         self.segment_bytes = 64 * 1024;
         self.window_bytes = 32 * 1024;
         self.command_bytes_max = self.pick("command-bytes", &[200, 1_000, 4_000]);
-        self.terms_max = self.pick("term-starts", &[TERM_STARTS_MAX, TERM_STARTS_FEW]);
+        // While two voters exchange no data, one of them wins election after election and commits nothing.
+        let few = if self.voters().count() == 2 { 4 * TERM_STARTS_FEW } else { TERM_STARTS_FEW };
+        self.terms_max = self.pick("term-starts", &[TERM_STARTS_MAX, few]);
     }
 
     pub(crate) fn set_up_retention(&mut self) {

@@ -15,8 +15,11 @@ impl Campaign {
     pub(super) fn forget_drill_node(&mut self, standby: &[usize]) -> Reached {
         self.apart = !self.apart;
         self.confine_clients();
-        self.force(standby[0])?;
-        self.world.start(standby[0])?;
+        // A neighbour with a longer log would need a `rejoin` before it could vote.
+        let best = standby.iter().copied().rev().max_by_key(|node| self.log_end(*node));
+        let best = best.expect("a site has nodes");
+        self.force(best)?;
+        self.world.start(best)?;
         self.require("a rehearsed site", |it| {
             let votes = |process: &crate::host::machine::Process| {
                 let list = process.controller.members().list();
