@@ -69,6 +69,7 @@ const POSITIONS: [&str; 6] =
 /// Converts a page of counters to JSON: the single values under `words`, and each table under its
 /// name. The latency traces are only summarized.
 #[must_use]
+#[inline] // with its helpers, so that every status and scrape runs optimised code
 pub fn describe(layout: &Layout, values: &[u64]) -> Map<String, Value> {
     let names = layout.names().iter().zip(values);
     let words: Map<_, _> = names.map(|(name, &value)| (name.clone(), value.into())).collect();
@@ -142,6 +143,7 @@ pub fn show(
     })
 }
 
+#[inline]
 fn rows(table: &Table, values: &[u64], words: &Map<String, Value>) -> Value {
     let row = |cells: Vec<(&str, Cell)>| {
         let mut row: Map<_, _> =
@@ -163,6 +165,7 @@ fn rows(table: &Table, values: &[u64], words: &Map<String, Value>) -> Value {
     table.rows(values).map(row).collect()
 }
 
+#[inline]
 fn describe_cell(name: &str, cell: Cell) -> (String, Value) {
     let value = match cell {
         Cell::Number(number) => number.into(),
@@ -172,6 +175,7 @@ fn describe_cell(name: &str, cell: Cell) -> (String, Value) {
 }
 
 /// Adds a follower's lag and the time since it was last heard to its row.
+#[inline]
 fn follower(row: &mut Map<String, Value>, words: &Map<String, Value>) {
     let number = |value: Option<&Value>| value.and_then(Value::as_u64).unwrap_or(0);
     let node = number(row.get("node")) - 1;

@@ -32,6 +32,7 @@ impl EventQueue {
     }
 
     /// Events dropped since the last report. Returns `None` until the reader has made room for the report.
+    #[inline]
     pub(super) fn take_dropped(&self) -> Option<u64> {
         let has_room = self.sender.len() <= QUEUE_EVENTS / 2;
         has_room.then(|| self.dropped.swap(0, Ordering::Relaxed)).filter(|dropped| *dropped > 0)

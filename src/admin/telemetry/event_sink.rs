@@ -231,6 +231,7 @@ impl EventSink {
     }
 
     /// Reports the events that an output has dropped, once that output works again.
+    #[inline]
     pub fn report_dropped(&mut self) {
         for (output, dropped) in [
             ("stderr", self.stderr.as_ref().and_then(LineWriter::take_dropped)),

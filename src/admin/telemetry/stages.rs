@@ -112,6 +112,7 @@ pub fn trace(layout: &Layout, values: &[u64], sequence: Sequence, chain: Chain) 
 /// For each stage, the latency from an entry's arrival over all traces in a page of counters: the
 /// 50th, 90th and 99th percentile, and the maximum.
 #[must_use]
+#[inline]
 pub fn summary(layout: &Layout, values: &[u64]) -> Value {
     let all = EntryStages::all(layout, values);
     let of = |stage: &Stage| {

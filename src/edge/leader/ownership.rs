@@ -242,6 +242,7 @@ impl LocationHandler {
     }
 
     /// Decides who is in charge of the locations, as long as this node leads.
+    #[inline] // as `is_unused`
     pub fn charge_locations(
         &mut self,
         now: Nanos,
@@ -253,6 +254,24 @@ impl LocationHandler {
             self.masters.resign();
         }
         self.booted |= !core.leads && hears_leader;
+        if !self.is_unused() {
+            self.serve_locations(now, core, events);
+        }
+    }
+
+    /// Whether the cluster has never had a record, and no other thread or request waits for this handler.
+    ///
+    /// The control thread asks in every cycle. Inlining makes this part of its own crate, which is optimised.
+    #[inline]
+    fn is_unused(&self) -> bool {
+        self.known.at(0).is_none()
+            && self.changes.is_empty()
+            && self.tasks.is_empty()
+            && self.listener.as_ref().is_none_or(|listener| listener.news.is_empty())
+            && self.supervisor.as_ref().is_none_or(|supervisor| supervisor.news.is_empty())
+    }
+
+    fn serve_locations(&mut self, now: Nanos, core: CorePort<'_>, events: &mut EventSink) {
         self.drive_unassigned(now, events);
         self.poll_edges(now, core.feature_level, events);
         self.look_at_changes(now, core, events);

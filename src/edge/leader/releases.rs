@@ -67,6 +67,7 @@ impl LocationHandler {
     }
 
     /// Reports each connection of an older edge once. Call it while this node packs runs.
+    #[inline]
     pub fn report_old_edges(&mut self, events: &mut EventSink) {
         for (link, edge) in self.old_edges.iter_mut().filter(|(_, edge)| !edge.is_reported) {
             let Some((_, id)) = self.masters.linked().find(|(linked, _)| linked == link) else {

@@ -120,6 +120,12 @@ impl Tasks {
         }
     }
 
+    /// Whether no task is open, and no result is kept or due.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.asked.is_empty() && self.called.is_empty()
+    }
+
     /// Drops the results that have been kept long enough.
     fn forget(&mut self, now: Nanos) {
         self.asked.retain(|_, asked| asked.end.is_none() || now < asked.until);

@@ -140,6 +140,7 @@ impl Request {
     }
 
     /// `None` if the datagram is not a request.
+    #[inline] // the control thread asks this of every datagram
     pub(super) fn parse(bytes: &[u8]) -> Option<&Self> {
         Self::ref_from_bytes(bytes).ok().filter(|request| request.prefix == REQUEST_PREFIX)
     }

@@ -140,6 +140,7 @@ pub struct SharedState {
 
 impl SharedState {
     /// The number of refusals by reason.
+    #[inline]
     pub fn refusals(&self) -> [(&'static str, u64); Refusal::ALL.len()] {
         Refusal::ALL.map(|(why, name)| (name, self.refusals[why as usize].load(Ordering::Relaxed)))
     }

@@ -329,7 +329,9 @@ impl ControlThread {
             }
             self.controller.handle(now, Input::Core(notification));
         }
-        self.locations.take_locations(now, &self.core.channels, &mut self.events);
+        if !self.core.channels.from_locations.is_empty() {
+            self.locations.take_locations(now, &self.core.channels, &mut self.events);
+        }
         if self.cluster.settings.has_changed_durability() {
             self.controller.ignore_configured_durability();
         }
