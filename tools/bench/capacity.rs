@@ -55,6 +55,8 @@ const COLUMNS: [(&str, &str, usize); 19] = [
 ];
 /// The disk baseline zero-fills its file in writes of this size, as a node does.
 const PAGE_BYTES: usize = 4096;
+/// How often the warm-up of `--retain` may be repeated.
+const WARM_UPS_MAX: usize = 5;
 
 type Figures = [Option<f64>; COLUMNS.len()];
 
@@ -89,6 +91,8 @@ pub(crate) struct CapacityArgs {
     #[arg(long)]
     credential: bool,
     /// Retain this many MiB of log, and take a snapshot after as many; each round must then include both
+    ///
+    /// The warm-up then goes on until the segment files are reused, up to five times its length.
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(32..=1 << 20))]
     retain: Option<u64>,
     /// Size of all datagrams, in bytes [default: 1408, which also allows larger ones where they arrive]
@@ -118,6 +122,7 @@ pub(crate) struct CapacityArgs {
 }
 
 /// One load configuration and its results per round.
+#[allow(clippy::struct_excessive_bools)] // independent facts
 struct Case {
     load: Workload,
     rounds: Vec<(When, Distribution, Figures)>,
@@ -126,6 +131,8 @@ struct Case {
     /// The leader deleted no log during one of the rounds.
     kept_whole_log: bool,
     has_credential: bool,
+    /// Retention runs, and so supplies old segment files.
+    retains: bool,
     /// Why the batched baseline is not measured.
     floor_skipped: Option<String>,
     /// With `--encryption`, per round: commands per second, and their ratio to the default mode's.
@@ -257,6 +264,7 @@ impl CapacityArgs {
                     lost_leader: false,
                     kept_whole_log: false,
                     has_credential: self.credential,
+                    retains: self.retain.is_some(),
                     floor_skipped: floor_skipped.map(str::to_owned),
                     encrypted: self.encryption.then(Vec::new),
                 };
@@ -378,7 +386,7 @@ impl Case {
         let credential =
             self.has_credential.then(|| group.issue_credential("bench")).transpose()?;
         let mut crowd = Crowd::open(&nodes[0], self.load, credential.as_ref(), stop)?;
-        crowd.send_for(plan.warm_up_ns, stop)?;
+        self.warm_up(group, &mut crowd, plan, stop)?;
         let before = group.spent();
         let datagrams = crowd.datagrams();
         let (begin, clock) = (SystemTime::now(), Instant::now());
@@ -390,6 +398,29 @@ impl Case {
         let of = |leads| spent.iter().find(|spent| spent.leads == leads).copied();
         let client_datagrams = crowd.datagrams() - datagrams;
         Ok((when, times, Costs { leader: of(true), follower: of(false), client_datagrams }))
+    }
+
+    /// Allocating new segment files takes a fifth of all CPU time, and a cluster does that only until
+    /// retention supplies old ones.
+    fn warm_up(
+        &self,
+        group: &Group,
+        crowd: &mut Crowd,
+        plan: &Plan,
+        stop: &AtomicBool,
+    ) -> Result<(), Failure> {
+        let reuses_files = |node: usize| {
+            let status = group.ask(node, "status").unwrap_or_default();
+            status["disk"]["recycled_segments"].as_u64() > Some(0)
+        };
+        for _ in 0..WARM_UPS_MAX {
+            crowd.send_for(plan.warm_up_ns, stop)?;
+            if !self.retains || (0..group.nodes()).all(reuses_files) {
+                return Ok(());
+            }
+        }
+        eprintln!("warning: the warm-up ended before files were reused; raise --warm-up-ms");
+        Ok(())
     }
 
     /// The loads of the unpacked and the packed baseline. The unpacked one keeps the depth limit of its format.

@@ -106,6 +106,10 @@ impl Group {
         Ok(group)
     }
 
+    pub(crate) const fn nodes(&self) -> usize {
+        self.settings.nodes
+    }
+
     /// The namespaces of its nodes, if they have any.
     pub(crate) fn hosts(&self) -> Option<&Hosts> {
         self.settings.fleet.namespaces()
@@ -272,7 +276,7 @@ impl Group {
     pub(crate) fn signal(&self, number: usize, signal: &str) -> Result<(), Failure> {
         let process = self.processes[number].as_ref();
         let process = process.ok_or_else(|| Failure::during("kill", "the node is not running"))?;
-        self.host(number).call(&Request::Signal(process.id(), signal.to_owned()))
+        process.signal(signal)
     }
 
     /// Fails if a node has exited unexpectedly. The error includes the end of its output.

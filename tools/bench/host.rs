@@ -128,6 +128,11 @@ impl Running {
         self.id
     }
 
+    /// Sends `TERM`, `STOP` or `CONT`.
+    pub(crate) fn signal(&self, signal: &str) -> Result<(), Failure> {
+        self.host.call(&Request::Signal(self.id, signal.to_owned()))
+    }
+
     pub(crate) fn exit(&self) -> Result<Option<Exit>, Failure> {
         self.host.call(&Request::Exit(self.id))
     }
