@@ -1,22 +1,20 @@
 //! A step of `suite`: starts the nodes and gateways of the `exchange` example, and runs its benchmark against them.
 
-use std::ffi::OsString;
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use quorate::cli::failure::Failure;
-use quorate::cli::launcher;
 use serde_json::{Map, Value, json};
 
 use crate::agent::protocol::Protocol;
-use crate::agent::write_private;
 use crate::environment::Environment;
 use crate::fleet::{Fleet, FleetArgs};
+use crate::gateways::{
+    FIX_GATEWAY, GatewayHost, OUTPUT_KEYS, PATIENCE, START_TIMEOUT, address_of, wait_for,
+};
 use crate::group::{Group, GroupSettings, output_addresses, setting};
-use crate::host::{Host, Running};
+use crate::host::Host;
 use crate::output::Output;
 use crate::paths::{Callers, Port};
 use crate::settings::GroupArgs;
@@ -25,7 +23,6 @@ use crate::suite::NODES;
 /// The hidden subcommand.
 pub(crate) const EXCHANGE: &str = "bench-exchange";
 
-const OUTPUT_KEYS: [&str; NODES] = ["members.0.output", "members.1.output", "members.2.output"];
 /// Ports above `--base-port`. A node takes the first three.
 const OUTPUT_PORT: u16 = 3;
 const OUCH_PORT: u16 = 4;
@@ -36,18 +33,8 @@ pub(crate) const PORTS: [Port; 3] = [
     Port { protocol: Protocol::Tcp, offset: OUCH_PORT, callers: Callers::Client },
     Port { protocol: Protocol::Tcp, offset: FIX_PORT, callers: Callers::Client },
 ];
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 const RUN_TIMEOUT: Duration = Duration::from_secs(4000);
 const FIX_DICTIONARY: &str = include_str!("../examples/exchange/fix.xml");
-const FIX_GATEWAY: &str = "\
-client = 'client.toml'
-comp_id = 'VENUE'
-dictionary = 'fix.xml'
-cluster_timeout_s = 60
-[[counterparty]]
-comp_id = 'ALICE'
-credential = 'accounts/alice.credential'
-";
 
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ExchangeArgs {
@@ -100,22 +87,12 @@ fn measure(args: &ExchangeArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<Valu
     };
     let first = wait_for("a leader", START_TIMEOUT, stop, || Ok(leadership()))?;
     let leader = first.0 as usize;
-    write_client_files(&group, &settings, leader)?;
+    let host = GatewayHost { group: &group, node: leader };
+    write_client_files(host, &settings)?;
 
-    let path = |flag: &str, name: &str| setting(flag, group.path_on(leader, name));
-    let start = |name: &str, port, mut words: Vec<OsString>| {
-        let listen = fleet.address(leader, port).unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
-        words.insert(0, name.into());
-        words.push(setting("--listen", listen.to_string()));
-        words.push(setting("--node", leader.to_string()));
-        group.start_on(leader, name, words)
-    };
-    let ouch = start(
-        "gateway",
-        OUCH_PORT,
-        vec![path("--client", "client.toml"), path("--accounts", "accounts")],
-    )?;
-    let fix = start("fix-gateway", FIX_PORT, vec![path("--config", "fix.toml")])?;
+    let listen = |port| fleet.address(leader, port).unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
+    let ouch = host.start_ouch(listen(OUCH_PORT))?;
+    let fix = host.start_fix(listen(FIX_PORT))?;
     let command = vec![
         settings.program.into(),
         "bench".into(),
@@ -165,10 +142,7 @@ fn settings(
         ("output.mold.request_networks", vec![feed.ip().to_string()]),
     ];
     let mut also: Vec<_> = OUTPUT_KEYS.into_iter().zip(outputs).collect();
-    // As in the example's own cluster, a pause of the host must not move the leader away from the gateways.
-    also.push(("timing.leader_timeout_ms", "3000".to_owned()));
-    also.push(("timing.session_timeout_min_ms", "6000".to_owned()));
-    also.push(("disk.stall_ms", "30000".to_owned()));
+    also.extend(PATIENCE.map(|(key, value)| (key, value.to_owned())));
     let fleet = fleet.clone();
     Ok(GroupSettings {
         service: None,
@@ -180,57 +154,10 @@ fn settings(
 }
 
 /// Writes what the benchmark and the gateways read, here and on the leader's host.
-fn write_client_files(
-    group: &Group,
-    settings: &GroupSettings,
-    leader: usize,
-) -> Result<(), Failure> {
-    let write = |name: &str, bytes: &[u8]| {
-        write_private(&group.dir().join(name), bytes)?;
-        group.send_file(leader, name)
-    };
-    for (name, words) in [("client.toml", ["config", "client"]), ("client.key", ["key", "clients"])]
-    {
-        let mut command = launcher::command(&settings.program);
-        command.args(words).arg("--config").arg(group.config());
-        write(name, &launcher::run(&words.join(" "), &mut command)?)?;
-    }
-    group.issue_credential("operator")?;
-    for account in ["direct", "trader", "alice"] {
-        group.issue_credential(account)?;
-        let name = format!("{account}.credential");
-        let bytes =
-            fs::read(group.dir().join(&name)).map_err(Failure::host("reading a credential"))?;
-        write(&format!("accounts/{name}"), &bytes)?;
-    }
-    write("fix.toml", FIX_GATEWAY.as_bytes())?;
-    write("fix.xml", FIX_DICTIONARY.as_bytes())
-}
-
-/// A gateway prints its address once it listens.
-fn address_of(gateway: &Running, stop: &AtomicBool) -> Result<String, Failure> {
-    wait_for("a gateway", START_TIMEOUT, stop, || {
-        gateway.check("a gateway")?;
-        let output = gateway.output()?;
-        Ok(output.lines().find(|line| line.parse::<SocketAddr>().is_ok()).map(str::to_owned))
-    })
-}
-
-fn wait_for<T>(
-    what: &str,
-    timeout: Duration,
-    stop: &AtomicBool,
-    mut look: impl FnMut() -> Result<Option<T>, Failure>,
-) -> Result<T, Failure> {
-    let deadline = Instant::now() + timeout;
-    while Instant::now() < deadline {
-        if stop.load(Ordering::Relaxed) {
-            return Err(Failure::interrupted());
-        }
-        if let Some(found) = look()? {
-            return Ok(found);
-        }
-        thread::sleep(Duration::from_millis(200));
-    }
-    Err(Failure::failed(format!("waited {timeout:?} for {what}")))
+fn write_client_files(host: GatewayHost<'_>, settings: &GroupSettings) -> Result<(), Failure> {
+    host.write_client_file(&settings.program)?;
+    host.group.issue_credential("operator")?;
+    ["direct", "trader", "alice"].into_iter().try_for_each(|account| host.add_account(account))?;
+    host.write("fix.toml", FIX_GATEWAY.as_bytes())?;
+    host.write("fix.xml", FIX_DICTIONARY.as_bytes())
 }

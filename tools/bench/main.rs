@@ -39,6 +39,7 @@ mod fleet;
 mod flood;
 mod floor;
 mod foreign_traffic;
+mod gateways;
 mod group;
 mod hiccups;
 mod host;
@@ -47,6 +48,7 @@ mod jitter;
 mod journal;
 mod load;
 mod namespaces;
+mod optimize;
 mod overload;
 mod own_service;
 mod paths;
@@ -83,6 +85,7 @@ use failover::FailoverArgs;
 use flood::FloodArgs;
 use jitter::JitterArgs;
 use journal::JournalArgs;
+use optimize::OptimizeArgs;
 use overload::OverloadArgs;
 use page::ReportArgs;
 use ping_pong::StreamArgs;
@@ -104,7 +107,7 @@ const GROUPS: Groups = &[
             "soak",
         ],
     ),
-    ("Measure your service or deployment", &["service", "drive"]),
+    ("Measure your service or deployment", &["service", "drive", "optimize"]),
     ("Measure a component", &["stream", "flood", "journal", "tag"]),
     ("Analyse saved runs", &["compare", "report"]),
     ("Shell and manual", &["completions", "man"]),
@@ -155,6 +158,11 @@ Examples:
     /// Each load runs in a new cluster: first the full rate, then each of `--rates`.
     Service(ServiceArgs),
     Drive(Box<DriveArgs>),
+    /// Build your node program with a profile of its own load, and compare it with the plain build
+    ///
+    /// Run it in the program's package. It needs cargo-pgo and llvm-profdata, trains on temporary clusters, and writes the
+    /// program to target/guided. Exits with 1 if the two builds compute different states.
+    Optimize(Box<OptimizeArgs>),
     /// Measure round trips over the replication transport, with optional loss
     Stream(StreamArgs),
     /// Measure one-way throughput of the replication transport
@@ -224,6 +232,7 @@ fn run(verb: &Verb) -> Outcome {
         Verb::Publish(args) => publish::run(args, &*stop_on_signal()?),
         Verb::Service(args) => service::run(args),
         Verb::Drive(args) => drive::run(args, &*stop_on_signal()?),
+        Verb::Optimize(args) => optimize::run(args),
         Verb::Failover(args) => failover::run(args),
         Verb::Soak(args) => soak::run(args, &*stop_on_signal()?),
         Verb::Journal(args) => journal::run(args, &*stop_on_signal()?),

@@ -27,7 +27,7 @@ use crate::drive::{RATES_MAX, SESSIONS_MAX};
 use crate::environment::Environment;
 use crate::fleet::{Fleet, FleetArgs};
 use crate::group::{GroupSettings, program_beside};
-use crate::settings::{GroupArgs, RATE_MAX, TurnArgs, distinct, within};
+use crate::settings::{GroupArgs, RATE_MAX, TurnArgs, change, distinct, within};
 
 /// No cluster takes less time for a command.
 const COMMAND_NS_MIN: u64 = 10;
@@ -267,10 +267,4 @@ fn schema_of(program: &Path) -> Result<Option<Schema>, Failure> {
     let output = output.map_err(|error| Failure::usage(error).at(program))?;
     let schema = output.status.success().then(|| Schema::from_json(&output.stdout));
     schema.transpose().map_err(|error| Failure::usage(error).at(program))
-}
-
-/// Parses a value of `--set`. The key is kept until the program ends.
-fn change(text: &str) -> Result<(&'static str, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    Ok((&*key.to_owned().leak(), value.to_owned()))
 }

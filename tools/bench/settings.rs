@@ -113,9 +113,19 @@ pub(crate) struct RttArgs {
 impl GroupArgs {
     /// The settings of the cluster to measure.
     pub(crate) fn settings(&self, nodes: usize, cpus: &Cpus) -> Result<GroupSettings, Failure> {
-        Ok(GroupSettings {
+        let program = self.program.clone().map_or_else(program_beside, Ok)?;
+        Ok(self.settings_for(program, nodes, cpus))
+    }
+    /// The same, whatever `--program` is.
+    pub(crate) fn settings_for(
+        &self,
+        program: PathBuf,
+        nodes: usize,
+        cpus: &Cpus,
+    ) -> GroupSettings {
+        GroupSettings {
             fleet: Fleet::here(),
-            program: self.program.clone().map_or_else(program_beside, Ok)?,
+            program,
             node_program: None,
             service: Some("echo".to_owned()),
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
@@ -128,7 +138,7 @@ impl GroupArgs {
             cpus: cpus.clone(),
             also: Vec::new(),
             each: Vec::new(),
-        })
+        }
     }
     /// A one-line summary.
     pub(crate) fn to_text(&self) -> String {
@@ -254,4 +264,10 @@ fn one_of(allowed: &[usize], word: &str) -> Result<usize, Failure> {
         let text = format!("--cpus: {word:?} is not among the allowed CPUs {allowed:?}");
         Failure::usage(text)
     })
+}
+
+/// Parses a value of `--set`. The key is kept until the program ends.
+pub(crate) fn change(text: &str) -> Result<(&'static str, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((&*key.to_owned().leak(), value.to_owned()))
 }

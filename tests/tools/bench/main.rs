@@ -23,6 +23,7 @@ mod floor;
 mod host;
 mod journal;
 mod odd_hosts;
+mod optimize;
 mod overload;
 mod processes;
 mod publish;

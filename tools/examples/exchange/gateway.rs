@@ -15,6 +15,8 @@ use quorate::client::{ClientConfig, ConnectError, Credential};
 use quorate::subscribe::soup::{NOT_AUTHORIZED, Packet, SESSION_NOT_AVAILABLE};
 use quorate::subscribe::{Start, StreamName, SubscribeError, Subscriber};
 use quorate::types::{Generation, NodeId};
+use signal_hook::consts::SIGTERM;
+use signal_hook::iterator::Signals;
 
 use crate::channel::{BadCredential, Channel, Orders};
 use crate::connection::{Connection, HEARTBEAT, SILENCE, TICK};
@@ -58,6 +60,7 @@ pub(crate) fn run(args: &Args) -> Result {
     let channel = &Channel::new(config)?;
     let listener = TcpListener::bind(args.listen)
         .map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;
+    let mut signals = Signals::new([SIGTERM])?;
     println!("{}", listener.local_addr()?);
     let open = &AtomicUsize::new(0);
     thread::scope(|scope| {
@@ -66,6 +69,11 @@ pub(crate) fn run(args: &Args) -> Result {
                 channel.poll();
                 thread::sleep(TICK);
             }
+        })?;
+        // An instrumented build writes its profile in `exit`, which the signal's default action skips.
+        thread::Builder::new().spawn_scoped(scope, move || {
+            signals.forever().next();
+            std::process::exit(0)
         })?;
         loop {
             let started = listener.accept().and_then(|(socket, peer)| {

@@ -25,6 +25,7 @@ pub use self::args::DriveArgs;
 pub use self::lineage::{drill_id, drill_name};
 use self::measured::Measured;
 use self::setup::Cluster;
+pub use self::setup::replayed_identities;
 use super::environment::Environment;
 use super::report::{Validity, heading};
 use super::{show, tail};

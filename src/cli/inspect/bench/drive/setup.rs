@@ -1,8 +1,11 @@
 //! Loads the commands of a run, and then connects. Loading may take longer than a session may be silent.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
+
+use clap::{Args, FromArgMatches};
 
 use quorate_base::limits::PIPELINE_MAX;
 use quorate_base::text::escape;
@@ -160,6 +163,36 @@ fn gateway(
     Ok(generator)
 }
 
+/// The identities that `drive --replay LOG --sequence RANGE --client CLIENT` needs credentials for.
+pub fn replayed_identities(
+    log: &Path,
+    range: Option<&str>,
+    client: &Path,
+) -> Result<Vec<String>, Failure> {
+    let words = ["drive".as_ref(), "--replay".as_ref(), log.as_os_str(), "--client".as_ref()];
+    let words = words.into_iter().chain([client.as_os_str()]).map(OsString::from);
+    let words = words.chain(range.map(|range| format!("--sequence={range}").into()));
+    // The recorded pace would limit the log to a day.
+    let words = words.chain(["--speed=1000000x".into()]);
+    let matches = DriveArgs::augment_args(clap::Command::new("drive")).try_get_matches_from(words);
+    let args = matches.and_then(|matches| DriveArgs::from_arg_matches(&matches));
+    let args = args.map_err(Failure::usage)?;
+    let cluster = Cluster::of(&args)?.expect("the arguments name a client file");
+    Ok(read_recording(&args, log, None, &cluster)?.identities.into_iter().flatten().collect())
+}
+
+fn read_recording(
+    args: &DriveArgs,
+    path: &Path,
+    length: Option<Duration>,
+    cluster: &Cluster,
+) -> Result<Recording, Failure> {
+    // A thread that reads a running node's log lowers its priority for good, which the generator must not.
+    let read = || Recording::read(path, args, length, cluster);
+    let read = std::thread::scope(|scope| scope.spawn(read).join());
+    read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 fn replay(
     args: &DriveArgs,
     path: &Path,
@@ -170,11 +203,8 @@ fn replay(
     let config = &cluster.config;
     let length =
         args.seconds.map(seconds).transpose()?.map(|it| it + Duration::from_nanos(warm_up_ns));
-    // A thread that reads a running node's log lowers its priority for good, which the generator must not.
-    let read = || Recording::read(path, args, length, cluster);
-    let read = std::thread::scope(|scope| scope.spawn(read).join());
     let Recording { commands, batches, timetable, identities, late_start } =
-        read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        read_recording(args, path, length, cluster)?;
     within("the number of identities", identities.len() as u64, 1, SESSIONS_MAX)?;
     let names: Vec<_> = identities.iter().flatten().map(String::as_str).collect();
     if !names.is_empty() && args.credentials.is_none() && args.credential.is_none() {
