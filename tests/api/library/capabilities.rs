@@ -9,7 +9,8 @@ use quorate_base::frame::levels::{Capability, NEWEST_LEVEL};
 use crate::help::assert_page_is_current;
 
 const PAGE: &str = "docs/reference/compatibility.md";
-const HEADER: &str = "| Level | First release | Reached when | Needed for |\n|---|---|---|---|\n";
+const HEADER: &str =
+    "| Level | First release | Reached when | From that level on |\n|---|---|---|---|\n";
 
 const SUPPORTED: &str = "Every member responds and supports it";
 const FINALIZED: &str = "An operator finalizes the upgrade";

@@ -32,129 +32,129 @@ macro_rules! capabilities {
 }
 
 capabilities! {
-    /// DNS names of members.
+    /// Members can have DNS names.
     DnsNames = 1;
 
-    /// Service versions.
+    /// A service can have versions.
     ServiceVersions = 2, "../how-to/upgrade-a-service.md";
-    /// Skipping an entry.
+    /// An operator can skip an entry.
     SkippedEntries = 2;
-    /// LOBSTER orders.
+    /// The book takes LOBSTER orders.
     LobsterOrders = 2, "input-files.md#lobster-messages";
 
-    /// Output streams.
+    /// Services publish output streams.
     OutputStreams = 3, "../how-to/publish-messages.md";
-    /// Client identities.
+    /// Clients have identities.
     Identities = 3;
-    /// Encryption.
+    /// Datagrams can be encrypted.
     Encryption = 3;
-    /// Crash hints.
+    /// Crash hints shorten a failover.
     CrashHints = 3;
-    /// Module settings.
+    /// Modules have settings.
     ModuleSettings = 3;
-    /// The start-up overwrite.
+    /// A late node can overwrite the others.
     StartUpOverwrite = 3;
-    /// Followers' limits on their snapshot backlog.
+    /// Followers limit their snapshot backlog.
     BacklogLimit = 3;
 
-    /// Runs.
+    /// Commands are packed into runs.
     Runs = 4;
-    /// Gateways.
+    /// Sessions can share a gateway.
     Gateways = 4;
-    /// Sites.
+    /// Members have sites.
     Sites = 4;
-    /// Schemas.
+    /// The log records schemas.
     Schemas = 4;
-    /// The fingerprint, entry and time of stream messages.
+    /// Stream messages have a fingerprint, an entry and a time.
     MessageOrigins = 4;
-    /// Recycled segments.
+    /// Segments are recycled.
     Recycling = 4;
-    /// Filling holes in output streams from another member.
+    /// Members fill holes in output streams from each other.
     OutputFetch = 4;
-    /// Today's timer limits.
+    /// Timers have their current limits.
     LargeTimerLimits = 4;
 
-    /// Session takeover.
+    /// A client can take a session over.
     SessionTakeover = 5;
-    /// The check that a resent command has the same bytes.
+    /// A resent command must have the same bytes.
     ResendCheck = 5;
-    /// `quorate rotate` instead of a rotation by hand.
+    /// `quorate rotate` replaces the rotation by hand.
     Rotation = 5, "../concepts/security.md#rotate-by-hand";
-    /// Raising a limit.
+    /// Limits can be raised.
     RaisedLimits = 5, "../how-to/raise-a-limit.md";
-    /// Several FIX features.
+    /// FIX sessions gain several features.
     FixTerms = 5, "../../CHANGELOG.md#fix-sessions-during-an-upgrade";
-    /// Runs in a cluster that began below level 4.
+    /// A cluster that began below level 4 packs runs.
     RunsAfterUpgrade = 5;
-    /// Runs with the commands of several sessions.
+    /// A run can mix sessions.
     MixedRuns = 5;
 
-    /// Strict order for the commands in flight when the engine rejects one.
+    /// Commands in flight keep strict order when the engine rejects one.
     StrictOrder = 6, "../concepts/sessions-and-reads.md#back-pressure-and-order";
-    /// A slow request that stalls the cluster only once.
+    /// A slow request stalls the cluster only once.
     StallNotice = 6, "../../src/engine/machine/typed/large-state.md#when-a-request-is-slow";
-    /// Calls to other systems.
+    /// Services can call other systems.
     Calls = 6, "../how-to/call-another-system.md";
-    /// Raising the limit `timers_max`.
+    /// `timers_max` can be raised.
     RaisedTimerLimit = 6;
-    /// Starting a rotation again or aborting it.
+    /// A rotation can be started again or aborted.
     RotationRestart = 6, "../how-to/keys-and-certificates.md#start-again-or-abort";
-    /// The shared list of operators.
+    /// The nodes share the list of operators.
     SharedOperators = 6, "../how-to/administer-remotely.md#issue-a-credential";
-    /// Today's delivery rules for FIX reports.
+    /// FIX reports follow their current delivery rules.
     FixDelivery = 6;
-    /// Dialled FIX sessions.
+    /// Gateways can dial FIX sessions.
     DialledSessions = 6;
-    /// Trunks.
+    /// Subscriptions can share a trunk.
     Trunks = 6;
 
-    /// Faster digests of commands and replies.
+    /// Commands and replies have faster digests.
     FastDigests = 7;
-    /// Large datagrams for clients.
+    /// Clients can use large datagrams.
     LargeDatagrams = 7, "../how-to/configure-the-network.md#path-mtu";
-    /// Hot segments that are reused without zeroing.
+    /// Hot segments are reused without zeroing.
     UnzeroedSegments = 7;
-    /// A quorum without the always-slave nodes.
+    /// A quorum needs no always-slave node.
     TieBreakers = 7, "../edges/migrate-from-delta-control.md#a-process-that-never-leads";
-    /// The leader's report of discarded entries (Q-1424).
+    /// The leader reports discarded entries (Q-1424).
     DiscardReports = 7;
-    /// Held calls and a service's own keys.
+    /// Calls can be held, and have their own keys.
     HeldCalls = 7, "../how-to/call-another-system.md#after-a-recovery";
-    /// Timers that keep their order at a full queue.
+    /// Timers keep their order at a full queue.
     OrderedTimers = 7;
-    /// A queue for dialled FIX sessions.
+    /// Dialled FIX sessions have a queue.
     DialledQueue = 7, "fix-protocol.md#dialled-sessions";
-    /// Names that keep their last number.
+    /// Names keep their last number.
     KeptNames = 7;
-    /// Snapshots for edges.
+    /// Edges get snapshots.
     EdgeSnapshots = 7;
-    /// Programs' messages between nodes.
+    /// Programs can send messages between nodes.
     ProgramMessages = 7;
 
-    /// Owners of session names, `quorate names` and `expired_names`.
+    /// Session names have owners, `quorate names` and `expired_names`.
     OwnedNames = 8, "../how-to/manage-session-names.md";
-    /// An event queue of 524,288 places instead of 65,536, which `events_max` raises.
+    /// The event queue grows from 65,536 places to 524,288, and `events_max` raises it.
     LargeEventQueue = 8;
-    /// Stored facts that decide between two histories.
+    /// Stored facts decide between two histories.
     HistoryFacts = 8, "../concepts/consensus.md#when-two-histories-meet";
-    /// Superseded snapshots.
+    /// Nodes keep superseded snapshots.
     SnapshotHistory = 8, "log-output.md#trace";
-    /// Telling a new client that the leader is overloaded.
+    /// An overloaded leader tells new clients.
     OverloadNotice = 8;
-    /// Deadlines of commands.
+    /// Commands can have deadlines.
     Deadlines = 8, "../how-to/use-a-client-library.md#give-a-command-a-deadline";
-    /// A dialled FIX session's evidence for the kill switch, and its shorter retry clock.
+    /// A dialled FIX session keeps evidence for the kill switch, and retries sooner.
     DialledEvidence = 8, "fix-protocol.md#the-kill-switch";
-    /// A single tie-breaker among the always-slave nodes.
+    /// Only one always-slave node is a tie-breaker.
     MarkedTieBreaker = 8;
-    /// An edge's report of its code, and recorded reloads.
+    /// Edges report their code, and reloads are recorded.
     EdgeReports = 8;
-    /// A record of the level at which a new cluster began.
+    /// A new cluster records its first level.
     FoundingLevel = 8;
 
     /// The kill switch reads a venue's answers by the FIX standard, also on a connection from before the upgrade.
     StandardAnswers = 9, "fix-protocol.md#the-kill-switch";
-    /// An edge's counts of the modules that keep failing or run edited files.
+    /// Edges count the modules that keep failing or run edited files.
     ModuleCounts = 9;
 }
 

@@ -6,7 +6,7 @@ use super::{Build, Event, Facts, Kept, Slot};
 
 const BUILDS: Build = 4;
 const STEPS: usize = 7;
-const BAD_BUILD_RETURNS: &str = "the printed roll-back installs a build that the node has left";
+const BAD_BUILD_RETURNS: &str = "the printed roll-back installs a build that the node had given up";
 const HALTED_BUILD_RETURNS: &str = "a start runs a build that has halted";
 
 /// A rule of release 0.1.6.

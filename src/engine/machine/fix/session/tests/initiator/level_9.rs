@@ -99,7 +99,7 @@ fn repeated_command_queues_no_cancel_twice() {
         line.receive_next("35=A");
         assert_eq!(line.ids(), sent);
         line.operate(Action::Kill);
-        assert_eq!(line.ids(), format!("{sent}xy"), "a cancel that has left is sent again");
+        assert_eq!(line.ids(), format!("{sent}xy"), "a transmitted cancel is sent again");
         line.end_both_orders();
         assert!(line.has_succeeded());
     }
