@@ -63,6 +63,8 @@ use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings
 use quorate_journal::repair::scrub::ScrubSettings;
 use quorate_journal::repair::worker::RepairWorker;
 use quorate_journal::segment::allocator::SegmentAllocator;
+use quorate_journal::segment::reader::{Cause, ReadFailure};
+use quorate_journal::segment_name;
 use quorate_journal::snapshot::SNAPSHOT_FOLDER;
 use quorate_journal::snapshot::history::HISTORY_FOLDER;
 use quorate_journal::snapshot::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
@@ -533,6 +535,10 @@ impl Machine {
             Ok(replay) => return Ok((state, replay)),
             Err(ReplayFailure::File(error)) => unreachable!("the files are in memory: {error}"),
             Err(ReplayFailure::Output(error)) => ("opening the output files", error),
+            // The log has lost the segment of its snapshots. The node refuses, and needs a `rejoin`.
+            Err(ReplayFailure::Log(ReadFailure { cause: Cause::Gone(lowest), .. })) => {
+                return Err(RecoveryError::NoStart { name: segment_name(lowest), lowest });
+            }
             Err(ReplayFailure::Log(error)) => {
                 let why = stop_in(&error);
                 let why = why.unwrap_or_else(|| panic!("recovery read the same files: {error:?}"));

@@ -69,7 +69,7 @@ fn node_stays_a_member_if_its_removal_is_never_committed() -> Result<(), Violati
 }
 
 #[test]
-fn removed_node_that_was_away_is_told_of_its_removal() -> Result<(), Violation> {
+fn removed_node_that_was_away_learns_of_its_removal() -> Result<(), Violation> {
     let mut stage = Script::of(3).serving();
     stage.isolate(2);
     stage.change(2, REMOVE)?;
