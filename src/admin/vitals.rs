@@ -49,7 +49,6 @@ struct State {
 }
 
 /// The vitals at one moment.
-#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "for the metrics"))]
 pub struct Reading {
     pub phase: Phase,
     /// Bytes of log that the start has replayed, and that it replays in all.

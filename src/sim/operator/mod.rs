@@ -251,7 +251,9 @@ impl World {
         let local = self.machines[leader].clock.local(self.now);
         let changes = self.process(leader).controller.members_mut();
         if changes.ask(local, change, Nanos::SECOND).is_ok() {
-            edit.into_iter().for_each(|edit| changes.set_site_edit(edit));
+            if let Some(edit) = edit {
+                changes.set_site_edit(edit);
+            }
             self.trace
                 .line(self.now, || format!("node {leader}: is to change {change:?} {edit:?}"));
             self.wake_soon(leader, Part::Control);

@@ -68,8 +68,8 @@ impl<'a> Cluster<'a> {
         if let Some(setup) = &args.setup {
             let mut send = cluster.command("send");
             send.arg(cluster.file("--client", "client.toml")).args(cluster.credential());
-            let sent = launcher::run("--setup", send.arg(setting("--input", setup)));
-            sent.map_err(|failure| failure.hint("The service must accept all of its commands."))?;
+            let done = launcher::run("--setup", send.arg(setting("--input", setup)));
+            done.map_err(|failure| failure.hint("The service must accept all of its commands."))?;
         }
         cluster.start_gateways(node)?;
         Ok(cluster)
@@ -190,7 +190,8 @@ impl<'a> Cluster<'a> {
         drive.arg(setting("--input", &load.path));
         drive.args([format!("--rates={rate}"), format!("--seconds={seconds}")]);
         drive.arg(format!("--first-id={}", self.next_id));
-        self.next_id += (rate as f64 * seconds + 1.0) as u64 * load.numbers_max;
+        let milliseconds = Duration::from_secs_f64(seconds).as_millis() as u64 + 1;
+        self.next_id += (rate * milliseconds).div_ceil(1_000) * load.numbers_max;
         drive
     }
 
@@ -216,8 +217,9 @@ impl<'a> Cluster<'a> {
     }
 
     /// Raises the rate above `known` until the cluster falls behind. Returns the most replies in a second.
-    pub(super) fn peak(&mut self, load: &Load, known: u64) -> Result<f64, Failure> {
-        let mut rate = known.max(LIGHT_RATE);
+    pub(super) fn peak(&mut self, load: &Load, known: f64) -> Result<f64, Failure> {
+        #[allow(clippy::cast_sign_loss)] // a rate is not negative
+        let mut rate = (known as u64).max(LIGHT_RATE);
         let mut peak = 0.0_f64;
         loop {
             rate = (rate * RATE_STEP).min(RATE_MAX);

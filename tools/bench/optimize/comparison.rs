@@ -26,7 +26,7 @@ type Rounds = Vec<[Option<f64>; 2]>;
 pub(super) fn run(
     args: &OptimizeArgs,
     loads: &[Load],
-    peaks: &[u64],
+    peaks: &[f64],
     programs: [&Path; 2],
     stop: &AtomicBool,
 ) -> Result<bool, Failure> {

@@ -31,7 +31,7 @@ pub(super) fn run(
     program: &Path,
     profiles: &Path,
     stop: &AtomicBool,
-) -> Result<Vec<u64>, Failure> {
+) -> Result<Vec<f64>, Failure> {
     // A log can be sent to a cluster only once, so each pace gets its own.
     let mut cluster = Cluster::start(args, program, program, &SHORT_LOG, stop)?;
     if args.fix.is_none() && accepts_fix(&cluster) {
@@ -51,7 +51,7 @@ pub(super) fn run(
     let mut peaks = Vec::new();
     for load in loads {
         eprintln!("training: {}, up to the peak rate", load.flag());
-        peaks.push(cluster.peak(load, LIGHT_RATE)? as u64);
+        peaks.push(cluster.peak(load, 0.0)?);
     }
     eprintln!("training: a catch-up");
     cluster.group.start_node(late)?;
