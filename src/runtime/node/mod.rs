@@ -129,8 +129,8 @@ impl Node {
     /// Returns a receiver of all the node's events since its start.
     ///
     /// The node never waits for the reader. Up to 1,024 unread events are kept; further ones are dropped, and
-    /// [`EventCode::EVENTS_DROPPED`](quorate_control::event_code::EventCode::EVENTS_DROPPED) later reports how many. All receivers share one
-    /// queue, so each event goes to one of them. The channel disconnects when the node has stopped.
+    /// [`EventCode::EVENTS_DROPPED`](quorate_control::event_code::EventCode::EVENTS_DROPPED) later reports how many.
+    /// All receivers share one queue, so each event goes to one of them. The channel disconnects when the node has stopped.
     #[must_use]
     pub fn events(&self) -> Receiver<NodeEvent> {
         self.events.clone()

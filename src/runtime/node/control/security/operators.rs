@@ -5,6 +5,10 @@
 //! operators sends nothing.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -54,6 +58,24 @@ struct Member {
     is_settled: bool,
 }
 
+/// Everything about a file on which reading it as a list depends.
+#[derive(PartialEq, Eq, Debug)]
+struct FileContent {
+    owner: u32,
+    mode: u32,
+    bytes: Vec<u8>,
+}
+
+impl FileContent {
+    fn read(path: &Path) -> Option<Self> {
+        // Opening a pipe would wait for a writer.
+        let metadata = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
+        let mut bytes = Vec::new();
+        File::open(path).ok()?.take(LIST_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).ok()?;
+        Some(Self { owner: metadata.uid(), mode: metadata.mode(), bytes })
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct OperatorHandler {
     file: OperatorList,
@@ -62,6 +84,8 @@ pub(crate) struct OperatorHandler {
     stored: Roster,
     /// That list, merged with those of the members.
     held: Roster,
+    /// The file, if it has exactly what is held.
+    complete: Option<FileContent>,
     digest: u64,
     /// Why the file lacks what is held.
     problem: Option<String>,
@@ -83,6 +107,7 @@ impl OperatorHandler {
             digest: stored.digest(),
             held: stored.clone(),
             stored,
+            complete: None,
             problem: None,
             members: BTreeMap::new(),
             started: None,
@@ -120,7 +145,7 @@ impl OperatorHandler {
         self.follow_members(controller);
         if now >= self.refresh_at {
             self.refresh_at = now.plus(REFRESH_NS);
-            self.take(&Roster::default(), events);
+            self.reread(events);
             if self.held.is_shared() {
                 self.unsettle();
             }
@@ -164,7 +189,7 @@ impl OperatorHandler {
         let obstacle = self.obstacle(controller).map(str::to_owned);
         if obstacle.is_none() {
             self.follow_members(controller);
-            self.take(&Roster::default(), events);
+            self.reread(events);
         }
         let lacking = self.members.iter().filter_map(|(node, member)| {
             let problem = member.report.as_ref().and_then(|report| report.problem.clone());
@@ -187,7 +212,7 @@ impl OperatorHandler {
         }
         let digest: u64 = digest.parse().map_err(Refusal::invalid)?;
         self.follow_members(controller);
-        self.take(&Roster::default(), events);
+        self.reread(events);
         let member = self.members.get_mut(&from);
         let member =
             member.ok_or_else(|| Refusal::Declined(format!("node {from} is not a member")))?;
@@ -240,8 +265,23 @@ impl OperatorHandler {
             .map_err(|error| Refusal::Declined(error.describe("operator list")))
     }
 
+    /// Takes up the file's changes. Each member's digest leads here, and merging a long list takes so long
+    /// that the control thread would miss heartbeats, so an unchanged file is only compared.
+    fn reread(&mut self, events: &mut EventSink) {
+        let found = self.file.path().and_then(FileContent::read);
+        if found.is_some() && found == self.complete {
+            return;
+        }
+        self.take(&Roster::default(), events);
+        let has_all = self.problem.is_none() && self.file.read().is_ok_and(|it| it == self.held);
+        // The merge, or another process, may have replaced the file meanwhile.
+        let after = self.file.path().and_then(FileContent::read);
+        self.complete = after.filter(|after| has_all && found.as_ref() == Some(after));
+    }
+
     /// Merges the file and `other` into the list that is held, and stores the result.
     fn take(&mut self, other: &Roster, events: &mut EventSink) {
+        self.complete = None;
         let before = self.held.clone();
         self.held = self.held.merged(other);
         let problem = match self.store() {
