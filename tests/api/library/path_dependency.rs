@@ -25,7 +25,7 @@ fn clone_inside_a_package_or_excluded_from_a_workspace_resolves() {
         cargo.args(["tree", "--offline", "--manifest-path"]).arg(user.join("Cargo.toml"));
         let output = cargo.output().unwrap();
         let [tree, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
-        assert!(tree.contains("vendor/quorate/src/host"), "with `{workspace}`: {errors}");
+        assert!(tree.contains("vendor/quorate/src/sdk"), "with `{workspace}`: {errors}");
         assert!(!tree.contains("quorate-runtime"), "a client needs no node: {tree}");
     }
 }
