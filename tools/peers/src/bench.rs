@@ -30,10 +30,12 @@ impl Bench {
     }
 
     /// Runs the words of `line`, and returns the report. Adds to `doubts` why the run is invalid.
+    /// The nodes are of `program`, or else of the `quorate` beside this one.
     pub(crate) fn run(
         &self,
         settings: &Settings,
         line: &str,
+        program: Option<&Path>,
         doubts: &mut Vec<String>,
     ) -> Result<Value, String> {
         let mut command = command_in(settings.lossy.as_ref().map(LossyHost::name), &self.0);
@@ -42,8 +44,10 @@ impl Bench {
         let followers = Path::new(MEMORY_DIR).join(unique_name());
         if settings.leader_disk {
             command.arg("--program").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("leader-disk"));
-            command.env("PEER_PROGRAM", self.0.with_file_name("quorate"));
+            command.env("PEER_PROGRAM", program.unwrap_or(&self.0.with_file_name("quorate")));
             command.env("PEER_FOLLOWERS", &followers);
+        } else if let Some(program) = program {
+            command.arg("--program").arg(program);
         }
         let report = last_line(&mut command);
         if followers.exists() {

@@ -153,11 +153,11 @@ impl Load {
             )
         };
         let load = match self {
-            // Segments are reused only after two snapshots, hence the long warm-up.
+            // `capacity` repeats this warm-up until segment files are reused.
             Self::Steady => format!(
                 "{} --payloads {ORDER_BYTES} --retain 256 --warm-up-ms {}",
                 closed(SIZE_IN_FLIGHT),
-                3 * self.turn_ms(settings)
+                2 * self.turn_ms(settings)
             ),
             Self::Single => closed(1),
             Self::Throughput => closed(IN_FLIGHT),

@@ -26,6 +26,7 @@ mod trials;
 mod tuning;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::ExitCode;
 use std::{env, fs};
 
@@ -35,7 +36,7 @@ use cluster::Cluster;
 use jvm::Java;
 use load::Load;
 use loss::LossyHost;
-use results::Results;
+use results::{Results, Round};
 use settings::{Settings, Syncing};
 use trials::{Candidate, choose, drop_losers};
 use tuning::FAILOVER;
@@ -111,7 +112,7 @@ fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Res
     for round in 1..=settings.rounds {
         eprintln!("latency and throughput, round {round} of {}", settings.rounds);
         for &load in &settings.loads {
-            compare_load(settings, load, &mut candidates, results);
+            compare_load(settings, load, round, &mut candidates, results);
             results.save()?;
             java.check_hosts()?;
         }
@@ -123,14 +124,23 @@ fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Res
 fn compare_load(
     settings: &Settings,
     load: Load,
+    round: u64,
     candidates: &mut [Candidate],
     results: &mut Results,
 ) {
-    let own = quorate(settings, &load.line(settings), results);
+    let guided = settings.guided.as_deref().map(|program| ("guided_", Some(program)));
+    let mut builds: Vec<_> = [("", None)].into_iter().chain(guided).collect();
+    // The builds take turns at going first.
+    if round.is_multiple_of(2) {
+        builds.reverse();
+    }
+    let run =
+        |(prefix, program)| (prefix, quorate(settings, &load.line(settings), program, results));
+    let own: Vec<_> = builds.into_iter().map(run).collect();
     let mut measured = BTreeMap::new();
     for (figure, (index, variant)) in choose(candidates, load, settings) {
         let Candidate { tuning, cluster, .. } = &mut candidates[index];
-        let (name, client) = (tuning.name, load.describe(variant));
+        let client = load.describe(variant);
         let other = measured.entry((index, variant)).or_insert_with(|| {
             let result = cluster.measure(&load.orders(variant, LEAD_IN_MS, load.turn_ms(settings)));
             let mut doubt = |why: &str| results.doubt(format!("Aeron, {}: {why}", figure.key));
@@ -140,7 +150,12 @@ fn compare_load(
             }
             result
         });
-        results.add(&figure.key, name, &client, [figure.of_quorate(&own), figure.of_aeron(other)]);
+        for (prefix, (report, doubts)) in &own {
+            let values = [figure.of_quorate(report), figure.of_aeron(other)];
+            let doubts = doubts + usize::from(other.is_null() || other["complete"] == false);
+            let key = format!("{prefix}{}", figure.key);
+            results.add(&key, tuning.name, &client, &Round { values, report, doubts });
+        }
     }
 }
 
@@ -152,7 +167,7 @@ fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> 
     let line = format!("failover --kinds kill --rounds 1{sync}");
     for round in 1..=settings.kills {
         eprintln!("failover, round {round} of {}", settings.kills);
-        let own = quorate(settings, &line, results);
+        let (own, doubts) = quorate(settings, &line, None, results);
         let mut other = attempt();
         for _ in 1..FAILOVER_ATTEMPTS {
             let Err(why) = &other else { break };
@@ -163,19 +178,27 @@ fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> 
             results.doubt(format!("failover round {round}: {why}"));
             json!({})
         });
-        let round = [&own["kinds"]["kill"]["each_ms"][0], &other["outage_ms"]].map(Value::as_f64);
-        results.add("outage_ms", tuning.name, "1,000 a second", round);
+        let values = [&own["kinds"]["kill"]["each_ms"][0], &other["outage_ms"]].map(Value::as_f64);
+        let doubts = doubts + usize::from(values[1].is_none());
+        let round = Round { values, report: &own, doubts };
+        results.add("outage_ms", tuning.name, "1,000 a second", &round);
         results.save()?;
         java.check_hosts()?;
     }
     Ok(())
 }
 
-/// Returns the report of `quorate-bench`, or null if it failed.
-fn quorate(settings: &Settings, line: &str, results: &mut Results) -> Value {
+/// Returns the report of `quorate-bench`, or null if it failed, and the number of its doubts.
+fn quorate(
+    settings: &Settings,
+    line: &str,
+    program: Option<&Path>,
+    results: &mut Results,
+) -> (Value, usize) {
     let mut doubts = Vec::new();
-    let report = settings.bench.run(settings, line, &mut doubts);
+    let report = settings.bench.run(settings, line, program, &mut doubts);
     let report = report.map_err(|why| doubts.push(why)).unwrap_or_default();
+    let count = doubts.len();
     doubts.into_iter().for_each(|why| results.doubt(why));
-    report
+    (report, count)
 }

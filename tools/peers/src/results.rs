@@ -28,6 +28,30 @@ struct Figure {
     client: String,
     /// Quorate's value and Aeron's.
     rounds: Vec<[Option<f64>; 2]>,
+    /// One for each round.
+    conditions: Vec<Value>,
+}
+
+/// One round of a figure.
+pub(crate) struct Round<'a> {
+    /// Quorate's value and Aeron's.
+    pub(crate) values: [Option<f64>; 2],
+    /// The report of `quorate-bench`.
+    pub(crate) report: &'a Value,
+    /// The number of reasons for which either value is invalid.
+    pub(crate) doubts: usize,
+}
+
+impl Round<'_> {
+    fn conditions(&self) -> Value {
+        let case = &self.report["cases"][0];
+        let bare = case["bare_disk_ratio"].as_f64().zip(case["per_second"].as_f64());
+        json!({
+            "doubts": self.doubts,
+            "stolen_percent": self.report["environment"]["stolen_percent"],
+            "bare_disk_per_second": bare.map(|(ratio, own)| ratio * own),
+        })
+    }
 }
 
 impl Figure {
@@ -93,22 +117,26 @@ impl Results {
         self.trials.push(trial);
     }
 
-    /// Adds one round of a figure: Quorate's value and Aeron's.
     pub(crate) fn add(
         &mut self,
         key: &str,
         configuration: &'static str,
         client: &str,
-        round: [Option<f64>; 2],
+        round: &Round<'_>,
     ) {
-        eprintln!("{key:<34}{}{}", cell(round[0], 1), cell(round[1], 1));
-        match self.figures.iter_mut().find(|figure| figure.key == key) {
-            Some(figure) => figure.rounds.push(round),
-            None => {
-                let (key, client) = (key.to_owned(), client.to_owned());
-                self.figures.push(Figure { key, configuration, client, rounds: vec![round] });
-            }
-        }
+        eprintln!("{key:<34}{}{}", cell(round.values[0], 1), cell(round.values[1], 1));
+        let place = self.figures.iter().position(|figure| figure.key == key).unwrap_or_else(|| {
+            self.figures.push(Figure {
+                key: key.to_owned(),
+                configuration,
+                client: client.to_owned(),
+                rounds: Vec::new(),
+                conditions: Vec::new(),
+            });
+            self.figures.len() - 1
+        });
+        self.figures[place].rounds.push(round.values);
+        self.figures[place].conditions.push(round.conditions());
     }
 
     /// Writes the results so far to the directory of `--out`.
@@ -139,7 +167,7 @@ impl Results {
             report[&figure.key] = json!({
                 "quorate": own, "aeron": other, "ratio": ratio, "ratio_range": figure.range(),
                 "configuration": figure.configuration, "client": figure.client,
-                "rounds": figure.rounds,
+                "rounds": figure.rounds, "conditions": figure.conditions,
             });
         }
         report

@@ -45,6 +45,7 @@ const USAGE: &str = "usage: aeron-cluster [OPTIONS]
   --dir DIR               directory for both logs [default: /dev/shm, or /var/tmp if a member syncs]
   --bench PATH            an optimised quorate-bench with quorate beside it, or their directory
                           [default: target/release of this repository]
+  --guided PROGRAM        also measure nodes of this other build of quorate in each round, as guided_FIGURE
   --out DIR               write report.json, report.txt and the charts here after each measurement
   --json                  also print the result as one JSON object on the last line
 other hosts, as in `quorate-bench suite`:
@@ -95,6 +96,8 @@ pub(crate) struct Settings {
     pub(crate) leader_timeout_ms: u64,
     pub(crate) dir: PathBuf,
     pub(crate) bench: Bench,
+    /// A second build of `quorate`.
+    pub(crate) guided: Option<PathBuf>,
     pub(crate) fleet: Fleet,
     pub(crate) out: Option<PathBuf>,
     pub(crate) json: bool,
@@ -121,6 +124,7 @@ impl Settings {
         let (mut names, mut rates) = (None, RATES.to_vec());
         let mut sizes = SIZES.to_vec();
         let mut lost_per_million = None;
+        let mut guided = None;
         let mut fleet = Fleet::new();
         let mut switches = [false; SWITCHES.len()];
         while let Some(flag) = words.next() {
@@ -162,6 +166,10 @@ impl Settings {
                 "--property" if value.contains('=') => properties.push(value),
                 "--dir" => dir = Some(value.into()),
                 "--bench" => bench = Some(value.into()),
+                "--guided" => {
+                    let program = std::fs::canonicalize(&value);
+                    guided = Some(program.map_err(|error| format!("{flag} {value}: {error}"))?);
+                }
                 "--out" => out = Some(value.into()),
                 _ => return Err(format!("{flag} {value} is not valid\n{}", usage())),
             }
@@ -200,6 +208,7 @@ impl Settings {
             leader_timeout_ms,
             dir: dir.unwrap_or_else(|| default_dir.into()),
             bench: Bench::find(bench)?,
+            guided,
             fleet,
             out,
             json,
