@@ -28,6 +28,8 @@ PAGES = {
         "stages",
         "loads",
         "overload",
+        "builds",
+        "disk-latency",
         "aeron-rates",
         "aeron-latency",
         "commands",
@@ -35,9 +37,12 @@ PAGES = {
 }
 VALID_ROUNDS_MIN = 3
 PATIENCE_S = 900
+# As in quorate-bench.
+STOLEN_PERCENT_MAX = 5
 
 SUITE = "quorate-bench suite --out suite --rounds 3"
 AERON = "aeron-cluster --kills 0 --warm-up 8 --trial-seconds 0.2"
+GUIDED = "--guided guided/quorate"
 # The shell commands of each set.
 SETS = {
     "suite": [f"{SUITE} --parts memory,stages,exchange,failover --seconds 4", f"{SUITE} --parts disk --seconds 7 --resume"],
@@ -51,7 +56,8 @@ SETS = {
     ],
     "overload": ["quorate-bench overload --dir /dev/shm --command-us 500 --seconds 9 --timeout 4"],
     "state": ["scale.py payments --accounts 1000000,3000000"],
-    "steady": [f"{AERON} --rounds 3 --configuration draining --loads steady --seconds 3.5"],
+    "steady": [f"{AERON} --rounds 3 --configuration draining {GUIDED} --loads steady,single --seconds 3.5"],
+    "disk-latency": [f"{AERON} --rounds 5 --configuration archive-thread {GUIDED} --leader-disk --loads single --seconds 1"],
     "loopback": [
         f"{AERON} --rounds 4 --configuration draining --loads single,curve,sizes,packed --rates 10000 --sizes 32,1024,4096"
     ],
@@ -63,14 +69,17 @@ SETS = {
 }
 
 # The rows of the comparison with Aeron: the conditions, the set, and the figure's key.
-HEADLINE_RATES = [
-    ("288 bytes, while only Quorate takes snapshots", "steady", "steady_per_second"),
+BUILDS = [
+    ("288 bytes at the full rate, plain", "steady", "steady_per_second"),
+    ("288 bytes at the full rate, guided", "steady", "guided_steady_per_second"),
+    ("p50, one at a time, plain", "steady", "p50_us"),
+    ("p50, one at a time, guided", "steady", "guided_p50_us"),
+]
+RATES = [
     ("288 bytes, with only the leaders on disk", "disk", "per_second_of_288"),
     ("288 bytes, in Ethernet's packets with receive offload", "gro", "per_second_of_288"),
     ("288 bytes, in Ethernet's packets without it", "ethernet", "per_second_of_288"),
     ("1 KiB, in Ethernet's packets without it", "ethernet", "per_second_of_1024"),
-]
-OTHER_RATES = [
     ("32 bytes", "loopback", "per_second_of_32"),
     ("32 bytes, which Aeron's application packs by hand", "loopback", "packed_per_second"),
     ("1 KiB", "loopback", "per_second_of_1024"),
@@ -112,6 +121,8 @@ def measure(name: str, programs: Path) -> None:
     checksum = hashlib.sha256((programs / "quorate").read_bytes()).hexdigest()
     scratch = ROOT / "target/figures" / checksum[:8]
     scratch.mkdir(parents=True, exist_ok=True)
+    (scratch / "guided").unlink(missing_ok=True)
+    (scratch / "guided").symlink_to(programs.parent / "guided")
     path = [programs, programs / "examples", ROOT / "tools/peers/target/debug", ROOT / "tools/bench", os.environ["PATH"]]
     environment = os.environ | {"PATH": ":".join(map(str, path))}
 
@@ -139,7 +150,8 @@ def measure(name: str, programs: Path) -> None:
         rows = (re.split(r" {2,}", line) for line in run(command))
         saved = {title[0].upper() + title[1:]: cells for title, *cells in rows if cells}
     elif command.startswith("aeron-cluster"):
-        saved = {"attempts": [valid_rounds(run(command, "--json", "--bench", str(programs)))]}
+        report = json.loads(run(command, "--json", "--bench", str(programs))[-1])
+        saved = {"attempts": [kept_rounds(report, keeps_stolen=name == "disk-latency")]}
         earlier = json.loads(result.read_text()) if result.exists() else {}
         # A repetition adds rounds, so that it cannot replace an unwelcome one.
         if earlier.get("quorate_sha256") == checksum:
@@ -151,35 +163,23 @@ def measure(name: str, programs: Path) -> None:
     result.write_text(text.replace(f"{programs}/", "") + "\n")
 
 
-def valid_rounds(lines: list[str]) -> Json:
-    """Reduces the output of aeron-cluster to each figure's valid rounds, and the reasons against the others.
+def kept_rounds(report: Json, keeps_stolen: bool) -> Json:
+    """Reduces the report of aeron-cluster to each figure's valid rounds, and the reasons against the others.
 
-    Its report does not say which round a reason belongs to, but its progress has the reason just before the round's figure.
+    With `keeps_stolen`, a round also counts if the hypervisor's share of the time is the only reason against it.
     """
-    report = json.loads(lines[-1])
-    invalid = set()
-    index = -1
-    is_doubted = False
 
-    def load_of(key: str) -> str:
-        return re.sub(r"^p[\d_]+us", "", key)
+    def counts(conditions: Json) -> bool:
+        is_excused = keeps_stolen and (conditions["stolen_percent"] or 0) > STOLEN_PERCENT_MAX
+        return bool(conditions["doubts"] == int(is_excused))
 
-    keys = [key for key, value in report.items() if isinstance(value, dict) and "ratio" in value]
-    for line in lines:
-        word = line.partition(" ")[0]
-        if line.startswith("latency and throughput, round"):
-            index += 1
-        elif word == "invalid:":
-            is_doubted = True
-        elif is_doubted and word in keys:
-            invalid.add((load_of(word), index))
-            is_doubted = False
-    if index + 1 != report["settings"]["rounds"] or bool(invalid) == report["valid"]:
-        sys.exit("the progress of aeron-cluster does not match its report; adapt valid_rounds to its output")
     saved = {"settings": report["settings"], "lost_percent": report["lost_percent"], "left_out": report["why"]}
-    for key in keys:
-        rounds = [pair for at, pair in enumerate(report[key]["rounds"]) if (load_of(key), at) not in invalid and all(pair)]
-        saved[key] = {"client": report[key]["client"], "rounds": rounds}
+    for key, figure in report.items():
+        if isinstance(figure, dict) and "ratio" in figure:
+            kept = [it for it in zip(figure["rounds"], figure["conditions"], strict=True) if all(it[0]) and counts(it[1])]
+            saved[key] = {"client": figure["client"], "rounds": [it[0] for it in kept]}
+            if keeps_stolen:
+                saved[key]["conditions"] = [it[1] for it in kept]
     return saved
 
 
@@ -189,8 +189,10 @@ def read_runs() -> dict[str, Json]:
         # The suite's own table withholds the figures of an invalid run, but these two are also read here.
         parts = [run["runs"]["stages"], run["runs"]["disk-rate"]] if name == "suite" else [run]
         why = [reason for part in parts for reason in part.get("why", [])]
-        if run["quorate_sha256"] != runs["suite"]["quorate_sha256"]:
-            why.append("it is from another build than the suite")
+        # The comparison of the builds has its own section, and may be newer.
+        first = "steady" if GUIDED in SETS[name][0] else "suite"
+        if run["quorate_sha256"] != runs[first]["quorate_sha256"]:
+            why.append(f"it is from another build than the set {first}")
         if why:
             sys.exit(f"measure the set {name} again: {'; '.join(why)}")
     return runs
@@ -199,6 +201,10 @@ def read_runs() -> dict[str, Json]:
 def rounded(figure: float) -> str:
     """At most three significant digits, as in the suite's table."""
     return f"{figure:.1f}" if 0 < figure < 10 else f"{float(f'{figure:.3g}'):,.0f}"
+
+
+def with_range(values: list[float], digits: int) -> str:
+    return f"{median(values):.{digits}f} ({min(values):.{digits}f} to {max(values):.{digits}f})"
 
 
 def table(head: list[str], rows: Iterable[list[str]]) -> str:
@@ -218,10 +224,24 @@ def comparison(runs: dict[str, Json], rows: list[tuple[str, str, str]]) -> str:
         medians = [rounded(median(values)) + unit for values in zip(*rounds, strict=True)]
         ratios = [own / other for own, other in rounds]
         digits = 3 if min(ratios) < 0.01 else 2
-        ratio = f"{median(ratios):.{digits}f} ({min(ratios):.{digits}f} to {max(ratios):.{digits}f})"
-        return [title, *medians, ratio, f"{len(rounds)} of {tried}"]
+        return [title, *medians, with_range(ratios, digits), f"{len(rounds)} of {tried}"]
 
     return table(["Commands", "Quorate", "Aeron", "Ratio, and its range", "Valid rounds"], (cells(*row) for row in rows))
+
+
+def disk_latency(run: Json) -> str:
+    def cells(title: str, key: str) -> list[str]:
+        rounds = [it for one in run["attempts"] for it in zip(one[key]["rounds"], one[key]["conditions"], strict=True)]
+        if len(rounds) < VALID_ROUNDS_MIN:
+            sys.exit(f"measure the set disk-latency again: {key} has {len(rounds)} rounds, and needs {VALID_ROUNDS_MIN}")
+        of_bare = [own * conditions["bare_disk_per_second"] / 1e6 for (own, _), conditions in rounds]
+        of_aeron = [own / other for (own, other), _ in rounds]
+        stolen = [conditions["stolen_percent"] for _, conditions in rounds]
+        p50 = rounded(median(own for (own, _), _ in rounds))
+        return [title, f"{p50} µs", with_range(of_bare, 2), with_range(of_aeron, 2), with_range(stolen, 1)]
+
+    head = ["Build", "p50", "Ratio to a bare sync", "Ratio to Aeron", "Stolen CPU time, %"]
+    return table(head, [cells("Plain", "p50_us"), cells("Guided", "guided_p50_us")])
 
 
 def suite_table(programs: Path, *options: str) -> str:
@@ -242,7 +262,7 @@ def tables(programs: Path) -> dict[str, str]:
     commands = "".join(f"{command}\n" for run in runs.values() for command in run["commands"])
     return {
         "suite": suite_table(programs, "--parts", "memory,exchange,failover") + on_disk,
-        "whole-suite": suite_table(programs),
+        "whole-suite": suite_table(programs, "--parts", "memory,stages,exchange,failover") + on_disk,
         "stages": table(
             ["Stage", *(f"`{stage}`" for stage in STAGES)],
             [["p50, µs", *(rounded(stages[stage]["p50"]) for stage in STAGES)]],
@@ -256,7 +276,9 @@ def tables(programs: Path) -> dict[str, str]:
             ([title, *(rounded(series[key]) for series in overload)] for key, title in OVERLOAD.items()),
         ),
         "state": table(["Entries", *runs["state"]["Accounts"]], ([title, *runs["state"][title]] for title in STATE)),
-        "aeron-rates": comparison(runs, HEADLINE_RATES + OTHER_RATES),
+        "builds": comparison(runs, BUILDS),
+        "disk-latency": disk_latency(runs["disk-latency"]),
+        "aeron-rates": comparison(runs, RATES),
         "aeron-latency": comparison(runs, LATENCIES),
         "commands": f"```text\n{commands}```\n",
     }

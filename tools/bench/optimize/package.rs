@@ -112,7 +112,7 @@ impl<'a> Package<'a> {
         Ok(kept)
     }
 
-    /// Runs Cargo, and returns the program that it has left in `folder`.
+    /// Runs Cargo, and returns the program that it wrote into `folder`.
     fn build(&self, words: &[&str], folder: &Path) -> Result<PathBuf, Failure> {
         let mut command = Command::new("cargo");
         command.args(words).args(self.selection.words());
