@@ -16,6 +16,8 @@ ROOT = Path(__file__).resolve().parents[3]
 SCENARIOS = "tools/clients/scenarios"
 SOURCES = [SCENARIOS, "tools/clients/bench/cluster.py"]
 DEADLINE_S = 1800
+# The released Rust driver names inner crates, which the compatibility promise does not cover.
+FORMER_NAMES = {"quorate_sdk": ["quorate_host"]}
 
 
 def listed(name):
@@ -32,7 +34,8 @@ def rust_libraries():
     for message in map(json.loads, run(*build, "--message-format=json").splitlines()):
         for file in map(Path, message.get("filenames", [])):
             if file.suffix == ".rlib":
-                yield f"--extern={message['target']['name']}={file}"
+                name = message["target"]["name"]
+                yield from (f"--extern={alias}={file}" for alias in [name, *FORMER_NAMES.get(name, [])])
                 yield f"-Ldependency={file.parent}"
 
 

@@ -147,6 +147,8 @@ fn invalid_run_files_are_rejected_by_name() {
 
 /// What makes a verb quick; the last one of two equal flags counts.
 const QUICK: &[(&str, &str)] = &[
+    // Its builds take an hour, so only the flags are checked here.
+    ("optimize", "--help"),
     ("capacity", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("clock", "--seconds 0.05"),
     ("drive", "--seconds 0.05 --warm-up-ms 10 --timeout 40"),
