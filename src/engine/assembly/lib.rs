@@ -10,6 +10,7 @@
 //! | Restore a snapshot, apply the committed entries, and fill the output store | `replay.rs` | `replay` |
 //! | Derive each part's settings, and the constants that peers compare | `settings.rs` | `NodeSettings` |
 //! | Create and connect the core, the syncer, the segment allocator and the controller | `parts.rs` | `Parts::new` |
+//! | Decide on a forced recovery, in place of a start | `stopped.rs` | `StoppedLog` |
 //!
 //! Tests and benchmarks that stand in for the other threads use only [`CoreParts`].
 
@@ -20,5 +21,6 @@ pub mod parts;
 pub mod replay;
 pub mod settings;
 pub mod staleness;
+pub mod stopped;
 
 pub use quorate_replica::core_parts::{CoreParts, test_settings};

@@ -12,6 +12,7 @@
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::faults::{Fault, Strike};
+use crate::features::Feature;
 use crate::host::machine::{Part, Started};
 use crate::world::{Event, World};
 use quorate_base::frame::controls::Who;
@@ -206,10 +207,12 @@ impl World {
         let several = self.plan.voters().count() > 2;
         let observer = self.plan.observers.iter().position(|observes| *observes);
         // With sites, the configured roles say which site a node is at.
-        if self.plan.solo || self.plan.sites || observer.is_none() {
+        // The first site comes with a logged member list, which a new configuration does not change.
+        let has_sites = self.plan.sites || self.plan.uses(Feature::FirstSite);
+        if self.plan.solo || has_sites || observer.is_none() {
             return;
         }
-        let node = if several && self.nemesis.random.below(2) == 0 {
+        let node = if several {
             let last = self.plan.voters().filter(|node| self.plan.is_electable(*node)).last();
             last.expect("somebody leads")
         } else {

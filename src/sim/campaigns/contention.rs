@@ -9,6 +9,7 @@
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::features::Feature;
+use crate::workload::client::{ClientResult, Ended};
 use crate::workload::load::{BATCH_COMMANDS_MAX, CLIENTS_MAX};
 use crate::world::World;
 use crate::world::plan::Plan;
@@ -33,6 +34,16 @@ pub(crate) struct Contention {
     /// Waits count from this time.
     from: Nanos,
     until: Nanos,
+}
+
+impl Contention {
+    /// After a command that finds no room, a session in strict order gets cheap refusals. The leader
+    /// must then learn its cost again, as after any cheap commands.
+    pub(crate) fn record_reply(&mut self, now: Nanos, client: usize, ended: &Ended) {
+        if client != self.modest && matches!(ended.reported, ClientResult::NoRoom { .. }) {
+            self.from = now.plus(LEARNING_NS);
+        }
+    }
 }
 
 impl Plan {

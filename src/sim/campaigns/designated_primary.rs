@@ -7,13 +7,13 @@ use super::survivors::survivors_list;
 use crate::host::machine::{Alone, Machine, Opened};
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
+use quorate_assembly::stopped::StoppedLog;
 use quorate_base::frame::history::{self, Scope};
 use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::generations;
-use quorate_base::types::{Leadership, Nanos, NodeId, Term};
+use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::MembershipChange;
 use quorate_control::forced_recovery::former_voters;
-use quorate_control::rejoin::next_generation;
 use quorate_journal::recovery::new_generation::Opening;
 use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
 use quorate_journal::state::node_state::{CleanMark, NodeStateStore};
@@ -48,24 +48,26 @@ impl Machine {
         let able = recovered.state.founded && !recovered.state.provisional;
         let before = Some(in_force(&log, &state, applied).list).filter(|it| !it.is_empty());
         let before = before.unwrap_or_else(|| self.settings(plan, 0).list);
-        let scope = match why {
+        let awaited = self.files.0.wait(recovered.state.leadership);
+        let rules = StoppedLog::new(&recovered, &before, awaited);
+        let heard = self.modes.map(|it| it.seen).unwrap_or_default();
+        let recovery = |overwrite| Scope::of_recovery(&before, own, overwrite);
+        let given_up = match why {
             Alone::Agreed => None,
-            Alone::Survivor => Some(Scope::of_recovery(&before, own, false)),
+            Alone::Survivor => Some(history::Plan { scope: recovery(false), seen: heard }),
+            Alone::Polled(given_up) => Some(given_up),
             Alone::Confirmed { request, .. } => {
-                Some(Scope::of_recovery(&before, own, request.overwrite))
+                Some(history::Plan { scope: recovery(request.overwrite), seen: heard })
             }
-            Alone::Overwrite => Some(Scope::Overwrite),
-            Alone::Restored(_) => Some(Scope::Recovery),
+            Alone::Overwrite => Some(history::Plan { scope: Scope::Overwrite, seen: heard }),
+            Alone::Restored(seen) => Some(history::Plan { scope: Scope::Recovery, seen }),
         };
         let list = match why {
             Alone::Agreed => agreed(&log, &state, applied, own).filter(|_| able),
             Alone::Confirmed { tail, .. } if tail != recovered.tail.position => None,
             _ => {
-                let is_excluded =
-                    recovered.state.left || self.files.0.wait(recovered.state.leadership).is_some();
-                let list = in_force(&log, &state, applied).list;
                 let said = core::mem::take(&mut self.stateless_peers);
-                let list = survivors_list(plan, own, &recovered, &list, why, is_excluded, &said);
+                let list = survivors_list(plan, own, &rules, &before, why, &said);
                 let list = list.map_err(|refusal| RecoveryError::Io {
                     action: "going on alone".to_owned(),
                     error: io::Error::other(refusal),
@@ -75,26 +77,16 @@ impl Machine {
             }
         };
         if let Some(list) = list {
-            let (promised, written) = (recovered.state.leadership, recovered.last);
-            let newest =
-                promised.generation.max(written.generation).max(core::mem::take(&mut self.above));
             let (time, drawn) = (self.clock.choice_time(now), self.life as u32);
             let rank = match why {
                 Alone::Agreed => generations::automatic(own, drawn),
                 _ => generations::chosen(own, time, drawn),
             };
-            let generation = next_generation(newest, rank);
-            let term = Term(promised.term.max(written.term).0 + 1);
-            let leadership = Leadership { generation, term };
+            let leadership = rules.next_leadership(core::mem::take(&mut self.above), rank);
+            let generation = leadership.generation;
             let time = state.time().max(self.clock.wall(self.clock.world(now)));
-            let awaited = self.files.0.wait(promised).map(|it| it.seen()).unwrap_or_default();
-            let heard = match why {
-                Alone::Restored(seen) => seen,
-                _ => self.modes.map(|it| it.seen).unwrap_or_default(),
-            };
-            let seen = awaited.with_generations([promised.generation]).with(&heard);
-            let given_up = scope.zip(facts(&log, &state, applied).summary());
-            let given_up = given_up.map(|(scope, own)| history::Plan::new(scope, &own, &seen));
+            let given_up = given_up.zip(facts(&log, &state, applied).summary());
+            let given_up = given_up.map(|(given_up, own)| rules.completed(&given_up, &own));
             let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
             let opening = Opening { leadership, leader: own, service_version, list: &list, time };
             self.opening = Some(Opened { generation, behind: recovered.tail, ends: Vec::new() });

@@ -104,6 +104,9 @@ impl World {
     ) -> Result<(), Violation> {
         let Some(sites) = after.sites() else { return Ok(()) };
         let before = *self.process(leader).controller.members().list();
+        if !self.plan.sites {
+            return Self::check_first_site(&before, after);
+        }
         self.check_site_edit(&before, after)?;
         let is_second_active = |sites: Sites| self.plan.site_name(sites, true) == sites.active();
         let is_active = |node: &usize| self.plan.observers[*node] == is_second_active(sites);
@@ -142,7 +145,8 @@ impl World {
     pub(crate) fn sites_are_settled(&self) -> bool {
         self.machines.iter().filter_map(|machine| machine.process.as_ref()).all(|process| {
             let list = process.controller.members().list();
-            list.sites().is_none_or(|sites| {
+            // A cluster that was founded without sites has observers at its active site.
+            list.sites().filter(|_| self.plan.sites).is_none_or(|sites| {
                 list.members().all(|member| member.is_voter() != sites.is_standby(member.node()))
             })
         })

@@ -16,7 +16,6 @@
 
 use std::collections::BTreeSet;
 
-use super::designated_primary::Log;
 use super::forced::Overwriting;
 use crate::check::Violation;
 use crate::faults::interruptions::Interrupt;
@@ -27,19 +26,15 @@ use crate::host::machine::{Alone, GROUP, Machine, Part};
 use crate::workload::client::{ClientResult, Ended};
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
-use quorate_assembly::settings::voter_status;
+use quorate_assembly::stopped::StoppedLog;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::generations::Discarded;
-use quorate_base::link::Recency;
-use quorate_base::types::{Nanos, NodeId, Position, Sequence, Tail};
+use quorate_base::types::{Nanos, NodeId, Position, Sequence};
 use quorate_control::changes::MembershipChange;
-use quorate_control::disk::DiskState;
-use quorate_control::forced_recovery::online::{
-    Refusal, Request, Survivor, overwrite_list, recovery_list,
-};
+use quorate_control::forced_recovery::online::{Refusal, Survivor, overwrite_list, recovery_list};
 use quorate_control::message::{PreVoteReply, VoterStatus};
-use quorate_control::rejoin::as_survivor;
+use quorate_control::rejoin::alone;
 use quorate_journal::recovery::{
     RecoveryError, TruncationError, cut_by_hand, give_up_all, recover,
 };
@@ -104,28 +99,28 @@ impl Plan {
     }
 }
 
-/// The member list of a forced generation. No other member answers.
+/// The member list of a generation that is forced on `own`. `list` is the one in force.
 pub(crate) fn survivors_list(
     plan: &Plan,
     own: NodeId,
-    recovered: &Log,
+    log: &StoppedLog,
     list: &MemberList,
     why: Alone,
-    astray: bool,
     said: &[(NodeId, PreVoteReply)],
 ) -> Result<MemberList, Refusal> {
-    let list = if list.is_empty() { configured(plan) } else { *list };
-    let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
-    let standing =
-        as_survivor(voter_status(&recovered.state, recovered.stateless), recovered.tail.position);
-    let (hears, seen_leader, disk) = (false, false, DiskState::Good);
-    let pre_vote = PreVoteReply { round: 0, hears, seen_leader, standing, recency, disk };
-    let survivor =
-        Survivor { node: own, pre_vote, astray, always_follower: false, has_marks: true };
+    let survivor = Survivor {
+        node: own,
+        pre_vote: log.pre_vote,
+        astray: log.is_excluded,
+        always_follower: false,
+        has_marks: true,
+    };
     match why {
-        Alone::Overwrite | Alone::Restored(_) => Ok(overwrite_list(&list, &configured(plan), own)?),
-        Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, said, request),
-        _ => recovery_list(&list, &survivor, &[], Request { required: 1, overwrite: false }),
+        Alone::Overwrite | Alone::Restored(_) => Ok(overwrite_list(list, &configured(plan), own)?),
+        Alone::Confirmed { request, .. } => recovery_list(list, &survivor, said, request),
+        Alone::Polled(_) => Ok(alone(list, own)?),
+        // No other member answers.
+        Alone::Survivor | Alone::Agreed => Ok(log.may_force(&[], false).and(alone(list, own))?),
     }
 }
 

@@ -3,9 +3,11 @@
 
 use crate::features::Feature;
 use crate::host::machine::{Part, SimCore};
+use crate::operator::dns::{host_name, named_address};
 use crate::world::World;
 use crate::world::plan::Plan;
 use crate::world::wire::Endpoint;
+use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::{ChangeProgress, MembershipChange};
@@ -92,6 +94,9 @@ impl World {
     pub(crate) fn change_member(&mut self, node: usize, bits: u64) {
         let Some(leader) = self.leader() else { return };
         let member = record(&self.plan, node).with(MemberRole::Observer, 1);
+        let has_name = self.plan.uses(Feature::DnsNames);
+        let at = named_address(node);
+        let member = if has_name { member.at(at, at, at) } else { member };
         let local = self.machines[leader].clock.local(self.now);
         let Some(process) = &mut self.machines[leader].process else { return };
         let id = NodeId(node as u16);
@@ -100,6 +105,9 @@ impl World {
         let (name, request) = match listed {
             None | Some(MemberRole::Removed) => {
                 ("member-added", MembershipChange::Add { member, again: true })
+            }
+            Some(_) if has_name && (bits >> 9).is_multiple_of(4) => {
+                ("member-named", MembershipChange::Move { node: id, to: [at; 3] })
             }
             Some(MemberRole::Observer) if bits.is_multiple_of(8) => {
                 ("member-removed", MembershipChange::Remove(id))
@@ -119,11 +127,17 @@ impl World {
         // A removed node misses the rotations, and the operator does not copy the key file to it.
         let lacks_keys =
             self.plan.uses(Feature::KeyRotation) && matches!(request, MembershipChange::Add { .. });
-        if is_refused || lacks_keys {
+        let is_placed =
+            matches!(request, MembershipChange::Add { .. } | MembershipChange::Move { .. });
+        let host = (has_name && is_placed).then(|| host_name(node));
+        let is_first_name = host.is_some() && controller.members().list().hosts().next().is_none();
+        let lacks_names = is_first_name && controller.member_below(NAMES_LEVEL).is_some();
+        if is_refused || lacks_keys || lacks_names {
             return;
         }
         let promotion = controller.promotion(&request);
         if controller.members_mut().ask(local, request, PATIENCE_NS).is_ok() {
+            controller.members_mut().set_host(host);
             controller.members_mut().set_promotion(promotion);
             if request == MembershipChange::Remove(id) {
                 self.operator.keys.leaving |= 1 << node;

@@ -199,6 +199,10 @@ features! {
     SiteEdits = row("site-edits", 60).variant_of(&[Sites]),
     /// The operator gives one member another address, and then all of them.
     NewAddresses = row("new-addresses", 50).variant_of(&[MemberChanges]),
+    /// The members that the operator adds or moves during the faults get DNS names.
+    DnsNames = row("dns-names", 50).variant_of(&[MemberChanges]),
+    /// The operator gives sites to a cluster that has none.
+    FirstSite = row("first-site", 50).variant_of(&[Observers]),
 
     /// After the faults, busy clients overload the service beside one that asks for little.
     Contention = row("contention", 12).needs(&[Crowd]).set_up(Plan::set_up_contention),

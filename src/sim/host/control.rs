@@ -40,6 +40,7 @@ impl Process {
     pub(crate) fn update_addresses(&mut self) {
         let list = self.controller.members().addressed();
         self.handle(Input::Addresses(&list));
+        self.resolver.forget_list();
     }
 
     /// Passes on the member lists that the core has sent.
@@ -62,14 +63,16 @@ impl World {
     pub(crate) fn control_arrives(&mut self, to: usize, bytes: Rc<[u8]>) {
         const WAITING_MAX: usize = 512;
         self.faults.captured[to].control(&bytes);
-        if self.machines[to].process.is_none()
-            || self.machines[to].control_datagrams.len() >= WAITING_MAX
-        {
+        let machine = &mut self.machines[to];
+        let is_bound = machine.process.is_some() || machine.has_command;
+        if !is_bound || machine.control_datagrams.len() >= WAITING_MAX {
             return;
         }
-        self.machines[to].control_datagrams.push_back(bytes);
-        let at = self.now.plus(self.random.below(50_000));
-        self.wake(to, Part::Control, at);
+        machine.control_datagrams.push_back(bytes);
+        if machine.process.is_some() {
+            let at = self.now.plus(self.random.below(50_000));
+            self.wake(to, Part::Control, at);
+        }
     }
 
     pub(crate) fn step_control(&mut self, node: usize) -> Result<(), Violation> {
@@ -90,6 +93,8 @@ impl World {
         process.cycle_at = local;
         let handing = process.controller.election().handing();
         process.receive_lists();
+        self.resolve_names(node)?;
+        let process = self.process(node);
         process.handle(Input::Sample(sample));
         process.handle(Input::WallTime(process.clock_guard.time(now)));
         if let Some(applying) = process.applying {
@@ -103,6 +108,7 @@ impl World {
         }
         self.check_clock(node);
         self.receive_notifications(node, local)?;
+        self.resolve_names(node)?;
         self.checks.truncations_are_saved(node, &self.machines[node].disk)?;
         self.receive_catch_up(node)?;
         self.drive_repairs(node);
@@ -377,15 +383,19 @@ impl World {
         let wall = self.machines[node].clock.wall(self.now);
         let mut bytes = datagram.encode(GROUP, wall).as_bytes().to_vec();
         self.process(node).guard.append(datagram.sender(), &mut bytes);
-        let bytes: Rc<[u8]> = bytes.into();
+        self.transmit_control(node, to, &bytes.into());
+        Ok(())
+    }
+
+    /// Sends a control datagram over the path between two nodes.
+    pub(crate) fn transmit_control(&mut self, node: usize, to: usize, bytes: &Rc<[u8]>) {
         let ends = (Endpoint::Node(node), Endpoint::Node(to));
         let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);
         for delivery in deliveries.into_iter().flatten() {
             let changed = delivery.corrupt && self.plan.uses(Feature::Keys);
-            let bytes = if changed { self.changed(&bytes, 0) } else { Rc::clone(&bytes) };
+            let bytes = if changed { self.changed(bytes, 0) } else { Rc::clone(bytes) };
             self.schedule(self.now.plus(delivery.after_ns), Event::Control { to, bytes });
         }
-        Ok(())
     }
 
     fn check_vote(

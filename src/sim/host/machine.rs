@@ -20,6 +20,7 @@ use crate::check::slow_reports::SlowReports;
 use crate::faults::identities::identity_link;
 use crate::faults::members::configured;
 use crate::features::Feature;
+use crate::operator::dns::Resolver;
 use crate::operator::keys::RotationHandler;
 use crate::operator::tie_breakers::REBOOT_NS;
 use crate::workload::ledger::Ledger;
@@ -136,6 +137,7 @@ pub(crate) type SimCore = Core<SimNetwork, HeapMemory, SimService>;
 pub(crate) struct Process {
     pub(crate) core: SimCore,
     pub(crate) controller: Controller,
+    pub(crate) resolver: Resolver,
     /// When the control thread's current cycle began, on the node's clock.
     pub(crate) cycle_at: Nanos,
     pub(crate) unapplied: Unapplied<Markers>,
@@ -237,6 +239,8 @@ pub(crate) enum Alone {
     Agreed,
     /// An operator forced a new cluster on the stopped node.
     Survivor,
+    /// The same after a poll of the other members, with what the recovery gives up.
+    Polled(quorate_base::frame::history::Plan),
     /// An operator confirmed the running node's plan for the log that ends at `tail`.
     Confirmed { request: Request, tail: Position },
     /// The start-up overwrite.
@@ -274,6 +278,8 @@ pub(crate) struct Machine {
     forgot: bool,
     /// The process instance counter. Events for an earlier instance are ignored.
     pub(crate) life: u64,
+    /// An operator's command has the data directory and the control socket.
+    pub(crate) has_command: bool,
     /// Datagrams that wait at the control thread's socket.
     pub(crate) control_datagrams: VecDeque<Rc<[u8]>>,
     /// Received catch-up messages, each with its sender.
@@ -344,6 +350,7 @@ impl Machine {
             repairing: None,
             forgot: false,
             life: 0,
+            has_command: false,
             control_datagrams: VecDeque::new(),
             catch_up_inbox: VecDeque::new(),
             wake_at: [Nanos(u64::MAX); 4],
@@ -645,6 +652,7 @@ impl Machine {
         guard.set_keys((*self.port.borrow().keys()).clone());
         Ok(Process {
             controller,
+            resolver: Resolver::default(),
             cycle_at: boot_time,
             unapplied,
             identity_changes,

@@ -9,3 +9,4 @@ pub(super) mod output;
 pub(super) mod retention;
 pub(super) mod startup_repair;
 pub(super) mod steps;
+pub(crate) mod stopped;

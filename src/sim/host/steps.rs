@@ -262,7 +262,8 @@ impl World {
     pub(crate) fn start(&mut self, node: usize) -> Result<(), Violation> {
         let is_down = self.lost.as_ref().is_some_and(|lost| lost.is_down(node))
             || self.group_end.as_ref().is_some_and(|end| end.has_ended(node))
-            || self.operator.keeps_down(node);
+            || self.operator.keeps_down(node)
+            || self.machines[node].has_command;
         if !self.machines[node].is_down() || is_down {
             return Ok(());
         }
@@ -389,6 +390,9 @@ impl World {
             }
             if let Some(skipping) = &mut self.skipping {
                 skipping.record_reply(ended);
+            }
+            if let Some(contention) = &mut self.contention {
+                contention.record_reply(self.now, client, ended);
             }
         }
         self.transmit(Endpoint::Client(client));

@@ -82,11 +82,12 @@ impl World {
             }
             return Ok(false);
         }
-        let is_excused = stalls && !self.has_unsynced_entries(leader);
+        // A leader that has given way may have ended.
+        let is_stuck = !has_given_way && (!stalls || self.has_unsynced_entries(leader));
         self.machines[leader].set_low_on_space(false);
         self.coverage.hit("bad-disk-left", has_given_way.into());
         let what = format!("node {leader} still leads, and its disk stalls: {stalls}");
-        self.keep_waiting(!has_given_way && !is_excused, "bad_disk", &what).map(|_| true)
+        self.keep_waiting(is_stuck, "bad_disk", &what).map(|_| true)
     }
 
     fn begin_disk_trial(&mut self) -> Option<Trial> {

@@ -9,6 +9,8 @@ mod addresses;
 mod backups;
 mod discards;
 mod disks;
+pub(crate) mod dns;
+mod first_site;
 mod held_names;
 pub(crate) mod keys;
 mod narrow_link;
@@ -33,7 +35,7 @@ use quorate_control::sites::edit::SiteEdit;
 use quorate_replica::RoleState;
 
 /// The features that have chores.
-const DUTIES: [Feature; 11] = [
+const DUTIES: [Feature; 12] = [
     Feature::Failback,
     Feature::BadDisks,
     Feature::TieBreakers,
@@ -43,6 +45,7 @@ const DUTIES: [Feature; 11] = [
     Feature::SnapshotRot,
     Feature::Backups,
     Feature::SiteEdits,
+    Feature::FirstSite,
     Feature::NewAddresses,
     Feature::Schema,
 ];
@@ -64,6 +67,8 @@ const AFTER_THE_FAULTS: &[Chore] = &[
     World::restore_on_spare_host,
     World::assign_new_site,
     World::assign_old_site,
+    World::found_standby_site,
+    World::close_standby_site,
     World::stop_moving_member,
     World::move_member,
     World::await_steady_cluster,

@@ -23,7 +23,7 @@ const NAMES: [&str; 5] = ["a", "b", "B", "c", "C"];
 /// The site to which the member moves.
 const NEW_SITE: &str = "new";
 
-fn named(name: &str) -> SiteName {
+pub(super) fn named(name: &str) -> SiteName {
     SiteName::new(name).expect("a valid name")
 }
 

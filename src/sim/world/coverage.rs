@@ -96,6 +96,8 @@ pub const STATES: &[&str] = &[
     "snapshot-rots",
     "restored-on-spare",
     "site-renamed",
+    "first-site",
+    "name-resolved",
     "member-moved",
     "readdressed",
     "slow-batch",

@@ -87,6 +87,39 @@ fn readdress_moves_a_stopped_group_and_the_log_records_it() {
 }
 
 #[test]
+fn node_with_a_new_disk_joins_from_a_snapshot_with_old_addresses() {
+    in_lab(3, |lab| {
+        let short_log = ["snapshot.interval_bytes=262144", "retention.size_bytes=524288"];
+        let mut group = lab.start(&[SMALL, &short_log].concat());
+        assert!(group.run(0, "member", &["priority", "0", "5"]).status.success());
+        let mut caller = group.client("load");
+        group.load(&mut caller, 600, 2000);
+        group.settle();
+        group.take_snapshots();
+        (0..3).for_each(|node| group.wait_for_event(node, "Q-1150"));
+        group.stop_all();
+
+        let list = group.path().join("new.csv");
+        fs::write(&list, "10.78.0.2,9100\n10.78.1.2,9100\n10.78.2.2,9100\n").unwrap();
+        lab.route();
+        for node in 0..3 {
+            let moved = group.run(node, "readdress", &["--members", list.to_str().unwrap()]);
+            assert!(moved.status.success(), "{}", err(&moved));
+        }
+        reload_settings(&mut group);
+        let mut group = group.start_all();
+        (0..3).for_each(|node| group.wait_for_text(node, "the new member addresses are committed"));
+
+        group.stop(2);
+        fs::remove_dir_all(group.data(2)).unwrap();
+        group.start_node(2);
+        commit(&mut group, 10, 100);
+        group.settle();
+        assert!(out(&group.run(2, "members", &[])).contains("10.78.1.2:9100"));
+    });
+}
+
+#[test]
 fn a_configuration_that_disagrees_with_the_log_is_reported() {
     let mut group = Group::start(2, "echo", &[]);
     assert!(group.run(0, "member", &["priority", "0", "5"]).status.success());

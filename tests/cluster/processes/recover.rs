@@ -303,6 +303,19 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
 }
 
 #[test]
+fn leader_that_has_just_ended_is_no_reason_to_discard_its_log() {
+    let observers = ["members.1.observer=true", "members.2.observer=true"];
+    let mut group = Group::start(3, "echo", &[SMALL, CALM, &observers].concat());
+    let mut caller = group.client("load");
+    group.load(&mut caller, 10, 64);
+    group.settle();
+    // The observers report a leader until their timeout.
+    group.kill(0);
+    let (why, code) = refused_with(&group, 0, &["--discard", "--all"]);
+    assert!(code == 1 && why.contains("may be the only copy"), "{why}");
+}
+
+#[test]
 fn the_site_of_all_voters_is_lost_and_two_observers_become_the_group() {
     let observers = ["members.1.observer=true", "members.2.observer=true"];
     let mut group = Group::start(3, "echo", &[SMALL, CALM, &observers].concat());

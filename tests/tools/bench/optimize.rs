@@ -127,6 +127,7 @@ fn useless_training_ends_the_run_before_the_guided_build() {
         let package = Package::new();
         let output = package.optimize("payments", flaw, arguments);
         assert!(code(&output) > 1 && err(&output).contains(why), "{}", err(&output));
+        assert!(!err(&output).contains("--allow-rejections"), "that is a flag of `drive`");
         assert!(!package.read("calls").contains("pgo optimize"));
     }
 }

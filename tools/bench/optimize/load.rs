@@ -116,19 +116,19 @@ impl Driven {
     /// Fails if the service has applied hardly any of the commands.
     pub(super) fn check(&self, load: &Load) -> Result<(), Failure> {
         let answered = self.applied + self.rejected;
-        let why = if answered == 0 {
-            "no command got a reply".to_owned()
-        } else if 100 * self.rejected > REJECTED_PERCENT_MAX * answered {
-            format!(
-                "{} of {answered} commands were rejected, so the profile would miss the service's real work",
-                self.rejected
-            )
-        } else {
+        if answered == 0 {
+            let failure = Failure::usage("no command got a reply").at(&load.path);
+            return Err(self.faults.iter().fold(failure, Failure::hint));
+        }
+        if 100 * self.rejected <= REJECTED_PERCENT_MAX * answered {
             return Ok(());
-        };
+        }
+        let why = format!(
+            "{} of {answered} commands were rejected, so the profile would miss the service's real work",
+            self.rejected
+        );
         let advice =
-            "Each cluster starts empty, so pass the commands that it needs first as --setup.";
-        let failure = Failure::usage(why).at(&load.path);
-        Err(self.faults.iter().fold(failure, Failure::hint).hint(advice))
+            "Each cluster starts empty, so --setup must create all that these commands need.";
+        Err(Failure::usage(why).at(&load.path).hint(advice))
     }
 }

@@ -153,6 +153,14 @@ impl Controller {
         sender: &Sender,
     ) -> Admission {
         let node = envelope.from;
+        let promised = self.election.promised();
+        if matches!(envelope.message, Message::Lead { .. })
+            && envelope.leadership.generation == promised.generation
+            && envelope.leadership.term >= promised.term
+            && !self.election.hears(now)
+        {
+            self.members.see_leader_at(node, from);
+        }
         // Anyone can claim a node id, so only a datagram from its address says anything about the node.
         let is_genuine = self.addresses.accepts(&envelope, from)
             || (self.addresses.listed(node).is_none()

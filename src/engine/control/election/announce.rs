@@ -17,6 +17,17 @@ impl Election {
         &self.hashes
     }
 
+    /// Sends this node's hash to the others, and compares it with theirs.
+    pub(super) fn share_hash(&mut self, sequence: Sequence, hash: u64) {
+        // A node that enters a new generation may still be applying entries that this has replaced.
+        let logged = self.core_status.recency.last.generation;
+        if logged.counter > 0 && logged != self.current().generation {
+            return;
+        }
+        self.broadcast(Message::StateHash { sequence, hash });
+        self.compare_hash(self.settings.node, sequence, hash);
+    }
+
     /// Halts the node if its state hash differs from the majority's, or there is no majority.
     pub(super) fn compare_hash(&mut self, of: NodeId, sequence: Sequence, hash: u64) {
         self.hashes.enter(self.current().generation);
@@ -97,6 +108,34 @@ impl Election {
             if index != self.own {
                 self.send(node, self.current(), message);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::rig::Rig;
+    use crate::election::{CoreStatus, Input};
+    use quorate_base::link::CoreToControl;
+
+    #[test]
+    fn hash_of_a_replaced_generation_is_neither_sent_nor_compared() {
+        for is_replaced in [false, true] {
+            let mut rig = Rig::lived(&[1; 3]);
+            let follower = (rig.settle() + 1) % 3;
+            let now = rig.now;
+            let node = &mut rig.nodes[follower];
+            let mut recency = node.recency;
+            recency.last.generation.random += u32::from(is_replaced);
+            node.machine.handle(now, Input::Glance(CoreStatus { heard: now, recency }));
+            let sequence = Sequence(16);
+            node.machine.handle(now, Input::Core(CoreToControl::StateHash { sequence, hash: 7 }));
+            assert_eq!(node.machine.hashes.own_at(sequence).is_none(), is_replaced);
+            rig.execute(follower);
+            let is_sent =
+                rig.sent.iter().any(|(_, it)| matches!(it.message, Message::StateHash { .. }));
+            assert_eq!(is_sent, !is_replaced);
         }
     }
 }

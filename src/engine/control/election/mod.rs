@@ -546,10 +546,7 @@ impl Election {
             CoreToControl::Entered { leadership, leads, tail } => {
                 self.entered(leadership, leads, tail);
             }
-            CoreToControl::StateHash { sequence, hash } => {
-                self.broadcast(Message::StateHash { sequence, hash });
-                self.compare_hash(self.settings.node, sequence, hash);
-            }
+            CoreToControl::StateHash { sequence, hash } => self.share_hash(sequence, hash),
             CoreToControl::Event(event) => {
                 for event in Event::of_core(event).into_iter().flatten() {
                     self.event(event);

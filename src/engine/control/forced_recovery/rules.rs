@@ -226,7 +226,11 @@ pub fn is_needed(
     let all = || said.iter().chain((!astray).then_some(&own));
     let of = |member: &Member| all().find(|(from, _)| *from == member.node).map(|(_, said)| *said);
     let opinions: Vec<_> = members.iter().map(of).collect();
-    if can_elect(&members, &opinions) {
+    // A voter that has discarded its log has lost this member list with it, and does not campaign by it.
+    let has_log = |it: &PreVoteReply| it.recency.tail.0 > Position(0);
+    let mut voters = members.iter().filter(|member| member.voter).filter_map(of);
+    let is_list_known = !has_log(&pre_vote) || voters.any(|it| has_log(&it));
+    if is_list_known && can_elect(&members, &opinions) {
         return Err(if astray { OverrideRefusal::Others } else { OverrideRefusal::Electable });
     }
     match said.iter().max_by_key(|(_, pre_vote)| pre_vote.recency) {
@@ -340,6 +344,16 @@ mod tests {
         assert_eq!(judged(1, clean, &[]), Some(OverrideRefusal::Alone(NodeId(0))));
         let blank = Some(OverrideRefusal::Stateless(NodeId(0)));
         assert_eq!(judged(3, VoterStatus::Stateless, &[]), blank);
+    }
+
+    #[test]
+    fn observer_recovers_if_the_only_voter_has_discarded_its_log() {
+        let lost = VoterStatus::Provisional;
+        let judged = |voter| {
+            is_needed(&list(1), (NodeId(1), pre_vote(lost, 2, 64)), &[(NodeId(0), voter)], false)
+        };
+        assert_eq!(judged(pre_vote(lost, 2, 64)), Err(OverrideRefusal::Electable));
+        assert_eq!(judged(pre_vote(lost, 0, 0)), Ok(()));
     }
 
     #[test]

@@ -219,6 +219,10 @@ pub struct Changes {
     host: Option<String>,
     /// Addresses that override the logged ones until the log has them too.
     readdressed: Option<MemberList>,
+    /// A leader that has spoken from its configured address, while this node's log has an older one.
+    moved_leader: Option<NodeId>,
+    /// `moved_leader` has changed since the caller last asked.
+    has_moved: bool,
     /// The overriding addresses may be logged now.
     logs_addresses: bool,
     /// The last marked observer whose promotion was tried, and when to try the next.
@@ -230,6 +234,10 @@ pub struct Changes {
     outputs: VecDeque<ChangeOutput>,
     /// Planted bugs, which test the checkers.
     mutants: Mutants,
+}
+
+fn control_address(list: &MemberList, node: NodeId) -> Option<SocketAddr> {
+    list.find(node).map(|member| member.control.into())
 }
 
 impl Changes {
@@ -244,6 +252,8 @@ impl Changes {
             asked: None,
             host: None,
             readdressed: None,
+            moved_leader: None,
+            has_moved: false,
             logs_addresses: false,
             rejoining: (None, Nanos(0)),
             adjusting: (Sequence(0), Nanos(0)),
@@ -285,6 +295,9 @@ impl Changes {
     pub fn adopt(&mut self, now: &ListInForce) {
         self.now = *now;
         self.granted &= self.list().lets_go_on(self.own);
+        self.moved_leader = self.moved_leader.filter(|node| {
+            control_address(self.list(), *node) != control_address(&self.configured, *node)
+        });
     }
 
     /// Records that the log at start-up designates this node as primary.
@@ -447,7 +460,31 @@ impl Changes {
     #[must_use]
     pub fn addressed(&self) -> MemberList {
         let list = self.list();
-        self.readdressed.as_ref().map_or(*list, |other| list.with_addresses_of(other))
+        let moved = self.moved_leader.and_then(|node| self.configured.find(node));
+        let moved = moved.and_then(|member| MemberList::of([*member]));
+        self.readdressed.or(moved).map_or(*list, |other| list.with_addresses_of(&other))
+    }
+
+    /// Notes that `node` announces itself as leader from `from`, while this node hears no leader.
+    ///
+    /// A node with a new disk gets old member lists first, from a snapshot or from the start of the log.
+    /// If the leader has moved since, only its configured address leads to the newer lists.
+    pub(crate) fn see_leader_at(&mut self, node: NodeId, from: SocketAddr) {
+        let Some(logged) = control_address(self.list(), node) else { return };
+        // The address of a DNS name is not in the list.
+        let is_outdated = logged != from && !logged.ip().is_unspecified();
+        let before = self.moved_leader;
+        if is_outdated && control_address(&self.configured, node) == Some(from) {
+            self.moved_leader = Some(node);
+        } else if logged == from {
+            self.moved_leader = before.filter(|moved| *moved != node);
+        }
+        self.has_moved |= self.moved_leader != before;
+    }
+
+    /// Whether [`Changes::addressed`] has changed without a new list, since the last call.
+    pub const fn take_has_moved(&mut self) -> bool {
+        core::mem::replace(&mut self.has_moved, false)
     }
 
     /// Advances time. `leads` says whether this node is the leader.

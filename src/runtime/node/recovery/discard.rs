@@ -5,7 +5,7 @@
 
 use super::comparison::compare;
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
-use super::poll::ask_peers;
+use super::poll::{ask_peers, ask_twice};
 use crate::node::recovery::{divergence, restored_point};
 use crate::node::start::open::{Handles, Opened, boot, recovery};
 use crate::node::{NodeError, has_diverged, host};
@@ -111,7 +111,9 @@ pub fn look<S: Service>(
     let own = promised.generation;
     // Only an answer allows a discard, so it does not matter why a member gives none.
     let members: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
-    let said = ask_peers(&Host, settings, &name, &stopped.list, promised, &members)?;
+    let ask = || ask_peers(&Host, settings, &name, &stopped.list, promised, &members);
+    // Without `all`, only a node that has left the cluster's history discards, and no leader needs that.
+    let said = if all { ask_twice(settings, &stopped.list, ask)? } else { ask()? };
     let led = said.iter().filter(|(_, pre_vote)| pre_vote.hears);
     let newest = led.map(|(node, pre_vote)| (pre_vote.recency, *node)).max();
     let other = newest.filter(|(log, _)| own.counter > 0 && log.last.generation != own);

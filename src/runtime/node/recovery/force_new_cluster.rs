@@ -16,24 +16,18 @@ use crate::node::{NodeError, NodeOptions, host};
 use quorate_admin::forks;
 use quorate_admin::status::Fork;
 use quorate_admin::telemetry::event_sink::EventSink;
-use quorate_assembly::settings::voter_status;
+use quorate_assembly::stopped::StoppedLog;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::history::{HistoryFacts, Plan, Scope, Seen};
 use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::generations::{self, Wait};
 use quorate_base::link::Recency;
-use quorate_base::types::{
-    Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp,
-};
-use quorate_control::disk::DiskState;
+use quorate_base::types::{Commit, Generation, Leadership, NodeId, Position, Timestamp};
 use quorate_control::forced_recovery::former_voters;
-use quorate_control::forced_recovery::online::{is_only_voter, overwrite_list};
-use quorate_control::forced_recovery::rules::without_contestants;
+use quorate_control::forced_recovery::online::overwrite_list;
 use quorate_control::message::PreVoteReply;
-use quorate_control::rejoin::{
-    OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
-};
+use quorate_control::rejoin::{OverrideRefusal, alone, next_generation};
 use quorate_io::clock::{Anchor, SystemClock, wall_time};
 use quorate_io::random::random_u64;
 use quorate_journal::hot::HotLog;
@@ -165,19 +159,12 @@ pub fn survey_with_forks<S: Service>(
     let name = service.name().to_owned();
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
-    let (own, promised) = (settings.node.id, recovered.state.leadership);
-    let astray = stopped.is_excluded();
-    let pre_vote = stopped.pre_vote();
-    let PreVoteReply { standing, recency, .. } = pre_vote;
+    let promised = recovered.state.leadership;
+    let recency = stopped.rules.pre_vote.recency;
     let said = ask_peers(&Host, settings, &name, &stopped.list, promised, down)?;
     let (generation, tail, written) = (recovered.last.generation, recovered.tail, stopped.written);
     let (commit, list) = (recovered.known_commit, stopped.list);
-    alone(&list, own)?;
-    if overwrite {
-        may_overwrite(&list, (own, standing), &said)?;
-    } else {
-        is_needed(&list, (own, pre_vote), &stopped.counted(&said), astray)?;
-    }
+    stopped.rules.may_force(&said, overwrite)?;
     let of = |node| said.iter().find(|(from, _)| *from == node).map(|(_, said)| *said);
     let members = list.members().map(|member| (*member, of(member.node()))).collect();
     let has_met_another = stopped.awaited.is_some()
@@ -220,16 +207,8 @@ pub fn force_stopped<S: Service>(
     let list = alone(&stopped.list, settings.node.id)?;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
         .map_err(host("cannot open events.jsonl"))?;
-    let mut above = stopped.highest_generation();
-    if overwrite {
-        // The others may have forced a generation without this node, and may not answer now.
-        above = next_generation(above, 0);
-    }
     let answers = survey.members.iter().filter_map(|(_, answer)| *answer);
-    let heard = answers.map(|answer| answer.recency.last.generation);
-    let above = heard.clone().fold(above, Generation::max);
-    let scope = Scope::of_recovery(&stopped.list, settings.node.id, overwrite);
-    let plan = Plan { scope, seen: Seen::default().with_generations(heard) };
+    let (plan, above) = stopped.rules.forcing(answers, overwrite);
     Ok(stopped.force(settings, &list, &plan, by, above, &mut events)?)
 }
 
@@ -272,7 +251,7 @@ pub fn force_restored_over<S: Service>(
     let mut events = EventSink::open(&settings.node.data_dir, own, true)
         .map_err(host("cannot open events.jsonl"))?;
     // The others may have forced a generation without this node, and may not answer now.
-    let above = next_generation(highest.max(stopped.highest_generation()), 0);
+    let above = next_generation(highest.max(stopped.rules.highest_generation()), 0);
     let plan = Plan { scope: Scope::Recovery, seen: *seen };
     Ok(stopped.force(settings, &list, &plan, by, above, &mut events)?)
 }
@@ -307,7 +286,7 @@ pub(crate) fn take_over<S: Service>(
         return Ok(false);
     };
     let rank = generations::automatic(settings.node.id, random_u64() as u32);
-    let leadership = stopped.next_leadership(Generation::default(), rank);
+    let leadership = stopped.rules.next_leadership(Generation::default(), rank);
     let behind = recovered.tail.sequence;
     stopped.append(settings, leadership, &alone, None)?;
     events.solo_started(leadership.generation, behind);
@@ -320,6 +299,7 @@ pub(crate) struct StoppedNode {
     log: HotLog<AnyMemory>,
     /// The member list in force.
     pub(crate) list: MemberList,
+    pub(super) rules: StoppedLog,
     /// The member list with which the node may continue alone, if it is the designated primary.
     agreed: Option<MemberList>,
     /// When the last entry was written.
@@ -395,8 +375,10 @@ impl StoppedNode {
         let awaited = wait.map_err(host("reading why the node waits"))?;
         let history = facts(&log, &state, applied);
         let founding_level = state.founding_level();
+        let rules = StoppedLog::new(&opened.recovered, &list, awaited);
         Ok(Self {
             opened,
+            rules,
             log,
             list,
             agreed,
@@ -418,49 +400,6 @@ impl StoppedNode {
         }
     }
 
-    /// Whether the node may win no election until it has followed a leader, or an operator forces it.
-    pub(super) fn is_excluded(&self) -> bool {
-        let recovered = &self.opened.recovered;
-        let state = &recovered.state;
-        self.awaited.is_some()
-            || state.is_astray(recovered.last)
-            || ((state.left || !state.founded) && is_only_voter(&self.list, state.node))
-    }
-
-    /// What this node would answer to a pre-vote.
-    pub(super) fn pre_vote(&self) -> PreVoteReply {
-        let recovered = &self.opened.recovered;
-        let status = voter_status(&recovered.state, recovered.stateless);
-        let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
-        let standing = as_survivor(status, recovered.tail.position);
-        let (hears, seen_leader, disk) = (false, false, DiskState::Good);
-        PreVoteReply { round: 0, hears, seen_leader, standing, recency, disk }
-    }
-
-    /// The answers that can make a recovery on this node unnecessary.
-    pub(super) fn counted(&self, said: &[(NodeId, PreVoteReply)]) -> Vec<(NodeId, PreVoteReply)> {
-        without_contestants(said, &self.pre_vote(), self.awaited.is_some_and(|it| it.contests()))
-    }
-
-    fn highest_generation(&self) -> Generation {
-        let recovered = &self.opened.recovered;
-        recovered
-            .state
-            .leadership
-            .generation
-            .max(recovered.last.generation)
-            .max(self.awaited.map(|it| it.theirs.generation).unwrap_or_default())
-    }
-
-    /// The first leadership of a generation that is higher than this node's, and than `above`.
-    pub(super) fn next_leadership(&self, above: Generation, rank: u32) -> Leadership {
-        let recovered = &self.opened.recovered;
-        Leadership {
-            generation: next_generation(self.highest_generation().max(above), rank),
-            term: Term(recovered.state.leadership.term.max(recovered.last.term).0 + 1),
-        }
-    }
-
     /// Opens a generation that is higher than `above`, and reports it. This node is the only voter
     /// of `list`. What the node itself has stored is added to `plan`.
     pub(super) fn force(
@@ -474,14 +413,10 @@ impl StoppedNode {
     ) -> Result<Generation, NodeError> {
         let recovered = &self.opened.recovered;
         let rank = generations::chosen(settings.node.id, wall_time(), random_u64() as u32);
-        let leadership = self.next_leadership(above, rank);
+        let leadership = self.rules.next_leadership(above, rank);
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
         let list = if self.level < LEVEL_4 { *list } else { former_voters::mark(&self.list, list) };
-        let awaited = self.awaited.map(|it| it.seen()).unwrap_or_default();
-        // A node whose history has ended is in the generation of the one that has replaced it.
-        let seen =
-            awaited.with_generations([recovered.state.leadership.generation]).with(&plan.seen);
-        let plan = self.history.summary().map(|own| Plan::new(plan.scope, &own, &seen));
+        let plan = self.history.summary().map(|own| self.rules.completed(plan, &own));
         self.append(settings, leadership, &list, plan.as_ref())?;
         events.new_cluster_forced(by, generation, entry);
         Ok(generation)

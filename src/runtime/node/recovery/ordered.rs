@@ -117,18 +117,18 @@ impl Stopped<'_> {
             return Err(ForcedRecoveryError::Changed { tail }.into());
         }
         // The members learn the new counter. If this node dies, a recovery there gets a higher one.
-        let (name, opens) = (self.service.name(), node.next_leadership(above, 0));
+        let (name, opens) = (self.service.name(), node.rules.next_leadership(above, 0));
         let down = core::mem::take(&mut self.handles.forced.lock().assumed_down);
         let said = ask_peers(self.environment, self.settings, name, &node.list, opens, &down)?;
         let survivor = Survivor {
             node: self.settings.node.id,
-            pre_vote: node.pre_vote(),
-            astray: node.is_excluded(),
+            pre_vote: node.rules.pre_vote,
+            astray: node.rules.is_excluded,
             // The plan has checked these two, and they cannot change.
             always_follower: false,
             has_marks: true,
         };
-        Ok(recovery_list(&node.list, &survivor, &node.counted(&said), request)?)
+        Ok(recovery_list(&node.list, &survivor, &node.rules.counted(&said), request)?)
     }
 
     /// Discards this node's divergent entries. `by` is the operator who asked for that, if any.

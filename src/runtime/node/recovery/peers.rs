@@ -2,18 +2,16 @@
 //! damaged or missing, so it is not opened.
 
 use std::path::Path;
-use std::time::Duration;
 
 use super::force_new_cluster::ForcedRecoveryError;
-use super::poll::ask_peers;
+use super::poll::{ask_peers, ask_twice};
 use crate::node::control::cluster::membership::configured;
 use crate::node::start::open::recovery;
-use crate::node::start::settings::node_settings;
 use quorate_admin::recovery::silent_majority;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, Leadership, NodeId, Position};
-use quorate_control::forced_recovery::former_voters;
+use quorate_control::forced_recovery::{former_voters, poll};
 use quorate_control::message::{PreVoteReply, VoterStatus};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::folders;
@@ -70,40 +68,15 @@ impl Peers {
         let ask = || {
             ask_peers(&Host, settings, service, &list, Leadership::default(), down.unwrap_or(&all))
         };
-        let mut peers = Self { own: settings.node.id, list, answers: Vec::new() };
-        if all != [peers.own.0] {
-            peers.answers = ask()?;
-        }
-        // The leader may have needed this node, or have been this node. It takes one timeout to step
-        // down, and its followers another to notice.
-        if peers.witness().is_some_and(|(_, log)| !peers.are_quorum(log.last.generation)) {
-            std::thread::sleep(Duration::from_nanos(
-                node_settings(settings).leader_timeout_ns * 9 / 4,
-            ));
-            peers.answers = ask()?;
-        }
-        Ok(peers)
-    }
-
-    /// Whether the members with a log of `generation` can elect a leader.
-    fn are_quorum(&self, generation: Generation) -> bool {
-        let votes = |(node, answer): &&(NodeId, PreVoteReply)| {
-            self.list.votes(*node)
-                && answer.standing == VoterStatus::Clean
-                && answer.recency.last.generation == generation
-        };
-        2 * self.answers.iter().filter(votes).count()
-            > self.list.members().filter(|it| it.is_voter()).count()
+        let own = settings.node.id;
+        let answers = if all == [own.0] { Vec::new() } else { ask_twice(settings, &list, ask)? };
+        Ok(Self { own, list, answers })
     }
 
     /// Of the members that have a leader, or else are about to elect one, that with the newest log.
     #[must_use]
     pub fn witness(&self) -> Option<(NodeId, Recency)> {
-        self.answers
-            .iter()
-            .filter(|(_, it)| it.hears || self.are_quorum(it.recency.last.generation))
-            .max_by_key(|(_, it)| (it.hears, it.recency))
-            .map(|(node, it)| (*node, it.recency))
+        poll::witness(&self.list, &self.answers)
     }
 
     /// The member with the newest log.
@@ -156,37 +129,6 @@ impl Peers {
             Copies::Nowhere
         } else {
             Copies::Unknown(silent)
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quorate_base::frame::members::MemberRole;
-    use quorate_control::monitor::disk::DiskState;
-
-    #[test]
-    fn waiting_node_of_a_higher_generation_is_no_witness() {
-        let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
-        let list = MemberList::of((0..5).map(member)).unwrap();
-        let answer = |counter, hears| {
-            let mut recency = Recency::default();
-            recency.last.generation.counter = counter;
-            PreVoteReply {
-                round: 0,
-                hears,
-                seen_leader: true,
-                standing: VoterStatus::Clean,
-                recency,
-                disk: DiskState::Good,
-            }
-        };
-        for hears in [true, false] {
-            let mut answers: Vec<_> = (0..3).map(|node| (NodeId(node), answer(1, hears))).collect();
-            answers.push((NodeId(4), answer(2, false)));
-            let peers = Peers { own: NodeId(3), list, answers };
-            assert_eq!(peers.witness().unwrap().1.last.generation.counter, 1);
         }
     }
 }

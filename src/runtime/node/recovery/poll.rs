@@ -19,11 +19,9 @@ use crate::node::start::own_address;
 use crate::node::start::settings::node_settings;
 use crate::node::{NodeError, NodeOptions, host};
 use quorate_base::frame::members::{ListedMember, MemberList};
-use quorate_base::link::Recency;
 use quorate_base::types::{Leadership, Nanos, NodeId};
-use quorate_control::disk::DiskState;
-use quorate_control::history::statement::Statement;
-use quorate_control::message::{Envelope, Message, PreVoteReply, VoterStatus};
+use quorate_control::forced_recovery::poll::{Poll, second_poll_after};
+use quorate_control::message::PreVoteReply;
 use quorate_control::rejoin::OverrideRefusal;
 use quorate_io::net::interface::unplugged;
 use quorate_io::random::random_u64;
@@ -31,10 +29,6 @@ use quorate_sdk::config::Settings;
 use quorate_sdk::environment::ControlNetwork;
 use quorate_sdk::names::Names;
 
-/// How long to wait for answers from the other members.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between requests to a member that has not answered.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// Interval between checks for answers.
 const POLL: Duration = Duration::from_millis(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,33 +37,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const PROBING: &str = "probing the other members";
 const TOO_SLOW: &str = "a DNS lookup has not finished in time. Repair DNS or, if the silent nodes \
                         are certainly down, name them with --assume-down";
-
-#[derive(Default)]
-struct Responses {
-    opinions: Vec<(NodeId, PreVoteReply)>,
-    /// The members from whose address any datagram came.
-    alive: Vec<NodeId>,
-    /// The members whose last statement shows a history that has or is about to elect a leader.
-    healthy: Vec<NodeId>,
-}
-
-impl Responses {
-    /// Whether a member of another history may be about to elect a leader. Only its statement can
-    /// tell, because that history has its own member list.
-    fn needs_statement(&self, promised: Leadership) -> bool {
-        promised.generation.counter > 0
-            && self.healthy.is_empty()
-            && self.opinions.iter().all(|(_, it)| !it.hears)
-            && self.opinions.iter().any(|(_, it)| {
-                let is_other = it.recency.last.generation != promised.generation;
-                is_other && it.standing != VoterStatus::Stateless
-            })
-    }
-
-    fn has_answered(&self, node: NodeId) -> bool {
-        self.opinions.iter().any(|(from, _)| *from == node)
-    }
-}
 
 /// Returns the other members' pre-vote responses. Fails if a member without one may be running,
 /// unless the operator has named it in `down`.
@@ -86,21 +53,31 @@ pub(super) fn ask_peers(
     let bell = Bell::new().map_err(NodeError::Control)?;
     let mut network = transport.control(settings, bell.waker())?;
     let mut others: Vec<_> = list.members().filter(|it| it.node() != settings.node.id).collect();
-    let responses = canvass(&mut network, settings, service, &others, promised)?;
-    // A leader forbids a recovery and allows a discard, whatever the other members do.
-    if responses.opinions.iter().any(|(_, pre_vote)| pre_vote.hears) {
-        return Ok(responses.opinions);
+    let said = canvass(&mut network, settings, service, &others, promised)?.finish()?;
+    if said.iter().any(|(_, pre_vote)| pre_vote.hears) {
+        return Ok(said);
     }
-    if let Some(node) = responses.alive.iter().find(|node| !responses.has_answered(**node)) {
-        return Err(OverrideRefusal::Mute(*node).into());
-    }
-    others.retain(|it| !responses.has_answered(it.node()) && !down.contains(&it.node().0));
+    let has_answered = |node| said.iter().any(|(from, _)| *from == node);
+    others.retain(|it| !has_answered(it.node()) && !down.contains(&it.node().0));
     let probe =
         check_silent((&list, &names), settings.node.id, &others, network.has_tcp_catch_up())?;
     while !probe.has_passed()? {
         thread::sleep(POLL);
     }
-    Ok(responses.opinions)
+    Ok(said)
+}
+
+/// Polls with `ask`, and again later if the leader that a member reports may have ended with this node.
+pub(super) fn ask_twice(
+    settings: &Settings,
+    list: &MemberList,
+    ask: impl Fn() -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError>,
+) -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError> {
+    let said = ask()?;
+    let timeout_ns = node_settings(settings).leader_timeout_ns;
+    let Some(wait_ns) = second_poll_after(list, &said, timeout_ns) else { return Ok(said) };
+    thread::sleep(Duration::from_nanos(wait_ns));
+    ask()
 }
 
 /// Fails if a silent member could not be asked. Otherwise starts to probe the members' ports, if
@@ -156,67 +133,32 @@ fn canvass(
     service: &str,
     others: &[&ListedMember],
     promised: Leadership,
-) -> Result<Responses, NodeError> {
+) -> Result<Poll, NodeError> {
     let mut keys = KeyHandler::for_probe(settings)?;
     let (own, group) = (settings.node.id, settings.group.id);
     let constants = node_settings(settings).constants(service).listed_by_log();
-    let round = random_u64();
-    let canvass = Envelope { from: own, leadership: promised, message: Message::Canvass { round } };
-    let question = canvass.encode(group, &constants);
-    let (begin, mut ask_at) = (Instant::now(), Instant::now());
-    let (mut responses, mut buffer) = (Responses::default(), [0; 2048]);
-    let is_open = |responses: &Responses| {
-        responses.opinions.len() < others.len() || responses.needs_statement(promised)
-    };
-    while is_open(&responses) && begin.elapsed() < ASK_TIMEOUT {
-        if Instant::now() >= ask_at {
-            ask_at = Instant::now() + ASK_AGAIN;
-            for member in others.iter().filter(|member| !responses.has_answered(member.node())) {
-                let mut datagram = question.as_bytes().to_vec();
-                keys.protect(own, &mut datagram);
-                network.send(member.control.into(), &datagram);
-            }
+    let nodes = others.iter().map(|member| member.node()).collect();
+    let mut poll = Poll::new(nodes, promised, random_u64());
+    let question = poll.question(own).encode(group, &constants);
+    let begin = Instant::now();
+    let now = || Nanos(begin.elapsed().as_nanos() as u64);
+    let mut buffer = [0; 2048];
+    while poll.is_open(now()) {
+        let due = poll.due(now());
+        for member in others.iter().filter(|member| due.contains(&member.node())) {
+            let mut datagram = question.as_bytes().to_vec();
+            keys.protect(own, &mut datagram);
+            network.send(member.control.into(), &datagram);
         }
         while let Some((length, from)) = network.receive(&mut buffer) {
             let sender = others.iter().find(|it| from == it.control.into()).map(|it| it.node());
-            let is_new = sender.filter(|node| !responses.alive.contains(node));
-            responses.alive.extend(is_new);
-            let now = Nanos(begin.elapsed().as_nanos() as u64);
             let is_listed = |node| sender == Some(node);
-            let bytes = keys.admit(now, &mut buffer[..length], |_| false, is_listed);
-            if let Some((node, statement)) = bytes.and_then(|it| Statement::decode(it, group))
-                && is_listed(node)
-            {
-                responses.healthy.retain(|it| *it != node);
-                responses.healthy.extend(statement.is_healthy().then_some(node));
-            }
-            let Some(Ok((said, _))) = bytes.map(|bytes| Envelope::decode(bytes, group)) else {
-                continue;
-            };
-            let pre_vote = match said.message {
-                _ if responses.has_answered(said.from) => continue,
-                Message::Opinion(pre_vote) if is_listed(said.from) && pre_vote.round == round => {
-                    pre_vote
-                }
-                // A leader that was added or moved after this node's last member list.
-                Message::Lead { .. } if !is_listed(said.from) => PreVoteReply {
-                    round,
-                    hears: true,
-                    seen_leader: true,
-                    standing: VoterStatus::Clean,
-                    recency: Recency::default(),
-                    disk: DiskState::Good,
-                },
-                _ => continue,
-            };
-            responses.opinions.push((said.from, pre_vote));
+            let bytes = keys.admit(now(), &mut buffer[..length], |_| false, is_listed);
+            poll.receive(group, sender, bytes);
         }
         thread::sleep(POLL);
     }
-    for (node, pre_vote) in &mut responses.opinions {
-        pre_vote.hears |= responses.healthy.contains(node);
-    }
-    Ok(responses)
+    Ok(poll)
 }
 
 /// Connects to the catch-up ports of silent members, in the background. A member's kernel accepts

@@ -15,10 +15,13 @@ use std::collections::BTreeSet;
 use super::Checked;
 use crate::check::Violation;
 use crate::host::machine::Machine;
+use crate::workload::service::SimService;
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::history::LastCommand;
 use quorate_base::types::{Generation, Nanos, Position};
+use quorate_control::history::meetings::Comparison;
+use quorate_machine::session::State;
 use quorate_replica::RoleState;
 
 /// A core publishes its counters late, so this many reads may count after they were answered.
@@ -41,33 +44,46 @@ pub(super) fn logged(machine: &Machine) -> Option<Generation> {
     Some(machine.process.as_ref()?.core.log().last_leadership().generation)
 }
 
-/// The commands that a node has applied, if `last` is the last of them.
-fn applied_through<'a>(machine: &'a Machine, last: &LastCommand) -> Option<BTreeSet<&'a u64>> {
-    let state = machine.process.as_ref()?.core.state();
+/// The commands that a state has applied, if `last` is the last of them.
+fn applied_through<'a>(
+    state: &'a State<SimService>,
+    last: &LastCommand,
+) -> Option<BTreeSet<&'a u64>> {
     (state.history().summary()?.last == *last).then(|| state.service().entries().iter().collect())
 }
 
-/// Checks what `rejoin` shows on `node` against the ledgers. It skips a comparison whose logs have
-/// grown since, or are not fully applied.
+/// Checks what `rejoin` shows on a running node.
 pub(super) fn check_shown_loss(world: &mut World, node: usize) -> Checked {
-    let machine = &world.machines[node];
-    let Some(process) = &machine.process else { return Ok(()) };
+    let Some(process) = &world.machines[node].process else { return Ok(()) };
+    let mut checked = 0;
     for shown in process.controller.history().comparisons() {
-        let peer = &world.machines[usize::from(shown.node.0)];
-        let Some(own) = applied_through(machine, &shown.own) else { continue };
-        let Some(theirs) = applied_through(peer, &shown.theirs) else { continue };
-        for (count, side, other) in
-            [(shown.only_own, &own, &theirs), (shown.only_theirs, &theirs, &own)]
-        {
-            let unique = side.difference(other).count() as u64;
-            if unique > count {
-                let text = format!("node {node} shows {shown:?}, but {unique} commands differ");
-                return Err(Violation::new("accepted_loss", text));
-            }
-        }
-        world.coverage.hit("rejoin-loss-shown", 1);
+        checked += u64::from(check_comparison(world, node, process.core.state(), &shown)?);
     }
+    world.coverage.hit("rejoin-loss-shown", checked);
     Ok(())
+}
+
+/// Checks a comparison against the ledgers. Returns false if one of its logs has grown since, or is
+/// not fully applied.
+pub(super) fn check_comparison(
+    world: &World,
+    node: usize,
+    state: &State<SimService>,
+    shown: &Comparison,
+) -> Result<bool, Violation> {
+    let Some(peer) = &world.machines[usize::from(shown.node.0)].process else { return Ok(false) };
+    let Some(own) = applied_through(state, &shown.own) else { return Ok(false) };
+    let Some(theirs) = applied_through(peer.core.state(), &shown.theirs) else { return Ok(false) };
+    // The operator need not confirm the discard of a longer log that has no commands of its own.
+    let only_own = if shown.has_own_commands() { shown.only_own } else { 0 };
+    for (count, side, other) in [(only_own, &own, &theirs), (shown.only_theirs, &theirs, &own)] {
+        let unique = side.difference(other).count() as u64;
+        if unique > count {
+            let text = format!("node {node} shows {shown:?}, but {unique} commands differ");
+            return Err(Violation::new("accepted_loss", text));
+        }
+    }
+    Ok(true)
 }
 
 pub(super) struct Watch {

@@ -13,6 +13,7 @@ mod losses;
 mod operator;
 mod payments;
 mod plans;
+mod stopped;
 mod stories;
 
 use self::advised::Shape;
@@ -56,6 +57,10 @@ pub const HISTORY_STATES: &[&str] = &[
     "operator-recovered-from-backup",
     "operator-rejoined",
     "rejoin-loss-shown",
+    "stopped-node-recovered",
+    "stopped-recovery-refused",
+    "stopped-log-discarded",
+    "stopped-loss-shown",
     "recovery-abandoned",
     "start-contested",
     "start-decided",

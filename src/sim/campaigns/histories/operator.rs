@@ -47,7 +47,7 @@ impl Campaign {
         }
         for _ in 0..COMMANDS {
             let node = self.random.below(self.world.plan.nodes as u64) as usize;
-            match self.random.below(20) {
+            match self.random.below(23) {
                 0 | 1 => self.world.crash(node),
                 2..=4 => self.start_all()?,
                 5 => self.restart_all()?,
@@ -62,6 +62,8 @@ impl Campaign {
                 13 => self.restore_one(node, &backup)?,
                 14 => self.recover_from(node, &backup)?,
                 15 | 16 => self.recover(node)?,
+                17 | 18 => self.recover_stopped(node)?,
+                19 => self.discard_stopped(node)?,
                 _ => self.follow_advice(node, &backup)?,
             }
             let longest_ns = [10 * MS, 600 * MS][self.random.below(2) as usize];
