@@ -21,7 +21,7 @@ use quorate_base::types::{ClientSequence, Leadership, SessionId};
 use quorate_transport::auth::channel_mac::ChannelMac;
 use quorate_transport::auth::proof::Prover;
 use quorate_transport::channel::claimant::Claimant;
-use quorate_transport::channel::message::{RequestHeader, RequestKind};
+use quorate_transport::channel::message::{AnswerKind, RequestHeader, RequestKind};
 use quorate_transport::stream::datagram::{
     HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT, REFUSE_OLD_CLIENT,
     REFUSE_REPLACED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
@@ -228,6 +228,13 @@ impl Protocol {
     /// Whether a named client has closed because a recovery has discarded its commands.
     pub(super) fn has_stopped_at_loss(&self) -> bool {
         self.is_named() && self.losses.has_lost()
+    }
+
+    /// Whether this refusal shows that the session cannot continue, because the leader lacks commands
+    /// that were acknowledged. The leader ends such a session itself, but only if it can tell: a
+    /// request that was queued before those answers arrived does not mention them.
+    pub(super) fn is_ended_by(&self, refusal: AnswerKind) -> bool {
+        refusal == AnswerKind::Gap && self.losses.has_lost()
     }
 
     pub(super) fn is_named(&self) -> bool {

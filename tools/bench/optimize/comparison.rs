@@ -81,7 +81,11 @@ fn row(load: &Load, figure: &str, rounds: &Rounds) -> String {
     let plain = cell(0, &|[plain, _]| plain);
     let guided = cell(0, &|[_, guided]| guided);
     let ratio = cell(2, &|[plain, guided]| Some(guided? / plain?));
-    format!("{:<10}{figure:<23}{plain:>10}{guided:>10}{ratio:>8}", load.flag())
+    let ratios = || rounds.iter().filter_map(|[plain, guided]| Some((*guided)? / (*plain)?));
+    let range = ratios().reduce(f64::min).zip(ratios().reduce(f64::max));
+    let range =
+        range.map(|(least, most)| format!(" ({least:.2} to {most:.2})")).unwrap_or_default();
+    format!("{:<10}{figure:<23}{plain:>10}{guided:>10}{ratio:>8}{range}", load.flag())
 }
 
 /// The state that each program computes from the log of this cluster.

@@ -384,6 +384,9 @@ impl Carried {
                     self.ended = Some(SessionEvent::Closed(CloseCause::TooLong));
                 }
             }
+            Verdict::TryAgain { why } if self.protocol.is_ended_by(why) => {
+                self.ended = Some(SessionEvent::Closed(CloseCause::SessionLost));
+            }
             Verdict::TryAgain { why } => {
                 self.protocol.obstacle = (why == AnswerKind::NoSpace).then_some(Obstacle::NoSpace);
                 self.retry(now);

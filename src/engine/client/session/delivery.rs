@@ -23,21 +23,28 @@ impl Session {
                 Some(Verdict::Final(..)) => {}
                 Some(Verdict::StillWaiting) => self.reassured_at = Some(now),
                 Some(Verdict::Run) => self.deliver_packed(now, handler),
-                Some(Verdict::TryAgain { why }) => {
-                    self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
-                    self.hear_of_space(now, why == AnswerKind::NoSpace);
-                    let begin = now.plus(self.scout.retry_ns());
-                    self.search(begin, None);
-                    if why == AnswerKind::BackPressure {
-                        self.resends_until = Some(begin.plus(self.answer_timeout_ns()));
-                    }
-                }
+                Some(Verdict::TryAgain { why }) => self.try_again(now, why),
                 Some(Verdict::AskForSession) => self.search(now, Some(self.end.peer())),
                 Some(Verdict::Nonsense) => self.counters.dropped += 1,
             }
         }
         if let Phase::Closed(cause) = self.phase {
             self.end_with(cause, handler);
+        }
+    }
+
+    /// Handles the refusal of a request, which the client usually sends again on a new channel.
+    pub(super) fn try_again(&mut self, now: Nanos, why: AnswerKind) {
+        if self.protocol.is_ended_by(why) {
+            self.phase = Phase::Closed(CloseCause::SessionLost);
+            return;
+        }
+        self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
+        self.hear_of_space(now, why == AnswerKind::NoSpace);
+        let begin = now.plus(self.scout.retry_ns());
+        self.search(begin, None);
+        if why == AnswerKind::BackPressure {
+            self.resends_until = Some(begin.plus(self.answer_timeout_ns()));
         }
     }
 

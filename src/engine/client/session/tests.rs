@@ -4,8 +4,10 @@ use core::net::SocketAddr;
 
 use zerocopy::IntoBytes;
 
-use super::{ClientSettings, OLDER_HISTORY_NS, Obstacle, Session};
-use quorate_base::types::{Generation, GroupId, Leadership, Nanos};
+use super::{ClientSettings, OLDER_HISTORY_NS, Obstacle, Phase, Session};
+use crate::CloseCause;
+use quorate_base::types::{ClientSequence, Generation, GroupId, Leadership, Nanos, SessionId};
+use quorate_transport::channel::message::AnswerKind;
 use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, RefuseBody, RefuseReason};
 
 #[test]
@@ -29,5 +31,26 @@ fn waiting_nodes_do_not_hide_that_an_older_history_serves() {
         let body = RefuseBody { nonce, reason: (reason as u32).into(), reserved: 0_u32.into() };
         session.on_datagram(Nanos(now), node, &[header.as_bytes(), body.as_bytes()].concat());
         assert_eq!(session.protocol.obstacle, Some(obstacle), "at {now} ns");
+    }
+}
+
+#[test]
+fn gap_ends_the_session_only_if_the_leader_lacks_acknowledged_commands() {
+    let leader = |counter| Leadership {
+        generation: Generation { counter, random: 0 },
+        ..Leadership::default()
+    };
+    let acknowledged = ClientSequence(9);
+    for (kept, ends) in [(acknowledged, false), (ClientSequence(7), true)] {
+        let node = SocketAddr::from(([127, 0, 0, 1], 1));
+        let mut session = Session::new(ClientSettings::new(GroupId(1), vec![node], 1));
+        let losses = &mut session.protocol.losses;
+        assert!(losses.on_welcome(leader(1), SessionId(1), acknowledged, acknowledged));
+        if !losses.on_welcome(leader(2), SessionId(1), kept, acknowledged) {
+            assert!(losses.on_unknown_session(leader(2), SessionId(1), acknowledged));
+            assert!(losses.on_welcome(leader(2), SessionId(1), kept, acknowledged));
+        }
+        session.try_again(Nanos(0), AnswerKind::Gap);
+        assert_eq!(matches!(session.phase, Phase::Closed(CloseCause::SessionLost)), ends);
     }
 }

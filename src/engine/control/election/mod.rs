@@ -73,6 +73,7 @@ pub use self::leader::TransferRefusal;
 pub use self::members::{ElectionSettings, Member};
 pub(crate) use self::outsiders::{Permit, Right};
 pub use self::pre_vote::can_elect;
+pub(crate) use self::pre_vote::can_elect_with_log;
 pub use quorate_base::mutants::{Mutant, Mutants};
 
 use self::crash_hint::CrashHint;

@@ -193,6 +193,14 @@ pub fn can_elect(members: &[Member], responses: &[Option<PreVoteReply>]) -> bool
     (0..members.len()).any(|own| advice(own) != Advice::Wait)
 }
 
+/// As [`can_elect`], but only for a leader that has a log. A node that has lost its log has lost the
+/// member list with it, and does not campaign while another node has entries.
+pub(crate) fn can_elect_with_log(members: &[Member], responses: &[Option<PreVoteReply>]) -> bool {
+    let has_log = |own: &usize| responses[*own].is_some_and(|it| it.recency.tail.0.0 > 0);
+    let advice = |own| advise(members, own, responses, Mutants::NONE);
+    (0..members.len()).filter(has_log).any(|own| advice(own) != Advice::Wait)
+}
+
 /// A member with stored state, voters first, if all voters respond, `own` has no state, and nobody can be elected.
 fn blocking_member(
     members: &[Member],

@@ -10,7 +10,7 @@
 //! * A recovery is refused if a reachable node has a leader or a newer log, or the reachable nodes can elect one.
 //! * An overwrite ignores the logs, but is refused if the other reachable nodes have or can elect a leader.
 
-use crate::election::{Member, can_elect};
+use crate::election::{Member, can_elect, can_elect_with_log};
 use crate::membership::changes::members;
 use crate::message::{PreVoteReply, VoterStatus};
 use crate::sites::edit::taken_over;
@@ -226,11 +226,9 @@ pub fn is_needed(
     let all = || said.iter().chain((!astray).then_some(&own));
     let of = |member: &Member| all().find(|(from, _)| *from == member.node).map(|(_, said)| *said);
     let opinions: Vec<_> = members.iter().map(of).collect();
-    // A voter that has discarded its log has lost this member list with it, and does not campaign by it.
-    let has_log = |it: &PreVoteReply| it.recency.tail.0 > Position(0);
-    let mut voters = members.iter().filter(|member| member.voter).filter_map(of);
-    let is_list_known = !has_log(&pre_vote) || voters.any(|it| has_log(&it));
-    if is_list_known && can_elect(&members, &opinions) {
+    let has_log = pre_vote.recency.tail.0 > Position(0);
+    let is_electable = if has_log { can_elect_with_log } else { can_elect };
+    if is_electable(&members, &opinions) {
         return Err(if astray { OverrideRefusal::Others } else { OverrideRefusal::Electable });
     }
     match said.iter().max_by_key(|(_, pre_vote)| pre_vote.recency) {
@@ -354,6 +352,12 @@ mod tests {
         };
         assert_eq!(judged(pre_vote(lost, 2, 64)), Err(OverrideRefusal::Electable));
         assert_eq!(judged(pre_vote(lost, 0, 0)), Ok(()));
+    }
+
+    #[test]
+    fn majority_without_a_log_does_not_prevent_a_recovery() {
+        let empty = pre_vote(VoterStatus::Clean, 0, 0);
+        assert_eq!(judged(3, VoterStatus::Provisional, &[(1, empty), (2, empty)]), None);
     }
 
     #[test]
