@@ -357,7 +357,12 @@ mod tests {
     #[test]
     fn majority_without_a_log_does_not_prevent_a_recovery() {
         let empty = pre_vote(VoterStatus::Clean, 0, 0);
-        assert_eq!(judged(3, VoterStatus::Provisional, &[(1, empty), (2, empty)]), None);
+        let blank = pre_vote(VoterStatus::Stateless, 0, 0);
+        let said = [(1, blank), (2, empty), (3, empty), (4, empty)].map(|(n, it)| (NodeId(n), it));
+        let voter = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
+        let five = MemberList::of((0..5).map(voter)).unwrap();
+        let own = (NodeId(0), pre_vote(VoterStatus::Provisional, 2, 64));
+        assert_eq!(is_needed(&five, own, &said, false), Ok(()));
     }
 
     #[test]

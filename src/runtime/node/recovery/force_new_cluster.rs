@@ -378,9 +378,9 @@ impl StoppedNode {
         let rules = StoppedLog::new(&opened.recovered, &list, awaited);
         Ok(Self {
             opened,
-            rules,
             log,
             list,
+            rules,
             agreed,
             written,
             service_version,
