@@ -17,17 +17,6 @@ impl Election {
         &self.hashes
     }
 
-    /// Sends this node's hash to the others, and compares it with theirs.
-    pub(super) fn share_hash(&mut self, sequence: Sequence, hash: u64) {
-        // A node that enters a new generation may still be applying entries that this has replaced.
-        let logged = self.core_status.recency.last.generation;
-        if logged.counter > 0 && logged != self.current().generation {
-            return;
-        }
-        self.broadcast(Message::StateHash { sequence, hash });
-        self.compare_hash(self.settings.node, sequence, hash);
-    }
-
     /// Halts the node if its state hash differs from the majority's, or there is no majority.
     pub(super) fn compare_hash(&mut self, of: NodeId, sequence: Sequence, hash: u64) {
         self.hashes.enter(self.current().generation);

@@ -547,7 +547,14 @@ impl Election {
             CoreToControl::Entered { leadership, leads, tail } => {
                 self.entered(leadership, leads, tail);
             }
-            CoreToControl::StateHash { sequence, hash } => self.share_hash(sequence, hash),
+            CoreToControl::StateHash { sequence, hash } => {
+                // A node that enters a new generation may still be applying entries that this has replaced.
+                let logged = self.core_status.recency.last.generation;
+                if logged.counter == 0 || logged == self.current().generation {
+                    self.broadcast(Message::StateHash { sequence, hash });
+                    self.compare_hash(self.settings.node, sequence, hash);
+                }
+            }
             CoreToControl::Event(event) => {
                 for event in Event::of_core(event).into_iter().flatten() {
                     self.event(event);
