@@ -15,7 +15,7 @@ use crate::auth::replay::ChannelWindow;
 use crate::stream::datagram::{ChannelHeader, DatagramHeader, NODE_NONE};
 use quorate_base::types::Nanos;
 
-/// Idle time after which a route may be evicted from a full table, in nanoseconds.
+/// Idle time after which a route may be evicted from a full table or replaced by any hello, in nanoseconds.
 const ROUTE_IDLE_NS: u64 = 5 * Nanos::SECOND;
 
 /// One forwarded client.
@@ -83,10 +83,11 @@ impl Routes {
         }
         if let Some(number) = self.by_nonce.find(nonce) {
             let route = &mut self.table[number as usize];
-            if epoch < route.epoch {
+            // A claimant that has died leaves a higher epoch behind than the session's holder has.
+            if epoch < route.epoch && now.since(route.last_received) < ROUTE_IDLE_NS {
                 return false; // a delayed hello
             }
-            if epoch > route.epoch {
+            if epoch != route.epoch {
                 route.came = [ChannelWindow::default(); 2];
             }
             (route.client, route.epoch, route.last_received) = (client, epoch, now);
@@ -219,6 +220,15 @@ mod tests {
             (routes.count(), routes.client(&channel(7, 6)), routes.asker(11)),
             (0, None, None)
         );
+    }
+
+    #[test]
+    fn idle_route_gives_way_to_a_lower_epoch() {
+        let mut routes = Routes::new(2);
+        assert!(routes.on_hello(Nanos(1), address(1), 11, 900));
+        assert!(!routes.on_hello(Nanos(ROUTE_IDLE_NS), address(2), 11, 5));
+        assert!(routes.on_hello(Nanos(ROUTE_IDLE_NS + 1), address(2), 11, 5));
+        assert_eq!(routes.on_welcome(11, 7, 5), Some(address(2)));
     }
 
     #[test]
