@@ -112,7 +112,8 @@ pub fn look<S: Service>(
     // Only an answer allows a discard, so it does not matter why a member gives none.
     let members: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
     let ask = || ask_peers(&Host, settings, &name, &stopped.list, promised, &members);
-    // Without `all`, only a node that has left the cluster's history discards, and no leader needs that.
+    // Without `all`, only a node whose log has diverged may discard. It is in no leader's quorum, so
+    // its stop cannot have ended the leader that the first poll finds.
     let said = if all { ask_twice(settings, &stopped.list, ask)? } else { ask()? };
     let led = said.iter().filter(|(_, pre_vote)| pre_vote.hears);
     let newest = led.map(|(node, pre_vote)| (pre_vote.recency, *node)).max();

@@ -117,7 +117,8 @@ impl Stopped<'_> {
             return Err(ForcedRecoveryError::Changed { tail }.into());
         }
         // The members learn the new counter. If this node dies, a recovery there gets a higher one.
-        let (name, opens) = (self.service.name(), node.rules.next_leadership(above, 0));
+        let opens = node.rules.next_leadership(above, 0);
+        let name = self.service.name();
         let down = core::mem::take(&mut self.handles.forced.lock().assumed_down);
         let said = ask_peers(self.environment, self.settings, name, &node.list, opens, &down)?;
         let survivor = Survivor {
