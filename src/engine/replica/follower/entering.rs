@@ -239,7 +239,10 @@ impl Entering {
             end
         };
         if to > log.end_of_room() {
-            return None; // no segment is ready; a NAK will request the bytes again
+            // No segment is ready, and a NAK will request the bytes again. A busy leader sends no
+            // heartbeats, so nothing else would show a follower that is far behind what it lacks.
+            receiver.on_tail(now, log.end_of_room());
+            return None;
         }
         if pads && to > receiver.window_end() && bytes.len() > FRAME_HEADER_BYTES {
             return Some(Self::place_in_two(now, from..to, bytes, repair, receiver, log));

@@ -68,6 +68,26 @@ fn loss_duplication_and_reordering_change_nothing_across_many_segments() {
 }
 
 #[test]
+fn follower_that_returns_far_behind_a_busy_leader_asks_for_what_it_lacks() {
+    let mut world = World::new(3, Faults::default(), 1);
+    world.lead(1);
+    assert!(world.run(1000, |world| world.all_applied() && world.commit() > Position(0)));
+    // With a command in every cycle, the leader has no reason for a heartbeat.
+    let keep_busy = |world: &mut World| world.append(1, 200);
+    world.cut_off(&[2]);
+    let room = world.nodes[2].core.log.end_of_room();
+    assert!(world.run(10_000, |world| {
+        keep_busy(world);
+        world.commit() > room.plus(SEGMENT_BYTES)
+    }));
+    world.cut_off(&[]);
+    assert!(world.run(1000, |world| {
+        keep_busy(world);
+        world.nodes[2].core.counters.naks_sent > 0
+    }));
+}
+
+#[test]
 fn the_leader_commits_nothing_that_is_not_on_its_disk() {
     let mut world = World::new(3, Faults::default(), 4);
     world.nodes[0].stalled = true;
