@@ -12,6 +12,7 @@ use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::host::machine::Process;
 use crate::world::World;
+use quorate_base::frame::levels::BACKLOG_LIMIT_LEVEL;
 use quorate_base::types::{Nanos, Position};
 use quorate_control::monitor::backlog::{BacklogPolicy, ReplayProgress};
 
@@ -22,6 +23,8 @@ const REPLAY_BYTES_PER_SECOND: u64 = MIB + MIB / 8;
 const TARGET_BYTES: u64 = MIB / 4;
 /// The limit reaches the leader late, and takes a while to bring the backlog back to its target.
 const BACKLOG_BYTES_MAX: u64 = TARGET_BYTES + MIB;
+/// A burst can exceed that bound before the limit is in force. After this time, such a backlog must not grow.
+const REACTION_NS: u64 = 400 * Nanos::MILLISECOND;
 const LOAD_NS: u64 = 3 * Nanos::SECOND;
 /// A measured speed lapses after a second, and a limit after another.
 const LAPSE_NS: u64 = 2500 * Nanos::MILLISECOND;
@@ -35,6 +38,9 @@ pub(crate) struct SlowReplay {
     pub(crate) goal: Position,
     paid_at: Nanos,
     hangs: bool,
+    /// When the backlog first passed its target.
+    overrun_at: Option<Nanos>,
+    allowed_bytes: u64,
 }
 
 impl SlowReplay {
@@ -51,6 +57,13 @@ impl SlowReplay {
         self.progress.stepped(self.paid_at, self.paid_at.plus(took_ns), from, to);
         self.paid_at = local;
         to == self.goal
+    }
+
+    fn is_bounded(&mut self, now: Nanos, backlog: u64) -> bool {
+        if backlog > TARGET_BYTES && now.since(*self.overrun_at.get_or_insert(now)) < REACTION_NS {
+            self.allowed_bytes = self.allowed_bytes.max(backlog);
+        }
+        backlog <= self.allowed_bytes
     }
 }
 
@@ -70,6 +83,10 @@ impl Process {
 impl World {
     /// Begins the phase, on a network that loses nothing.
     pub(crate) fn begin_overload(&mut self) -> Result<(), Violation> {
+        // No member asks for a limit while one has a release that would not understand it.
+        if self.machines.iter().any(|it| it.feature_level(&self.plan) < BACKLOG_LIMIT_LEVEL) {
+            return Ok(());
+        }
         self.paths.heal();
         let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
         let policy = BacklogPolicy::new(self.plan.retention_bytes, TARGET_BYTES);
@@ -79,7 +96,15 @@ impl World {
         let Some(worker) = worker else { return Ok(()) };
         let goal = worker.snapshotter.replayed();
         let progress = ReplayProgress { replayed: goal, ..ReplayProgress::default() };
-        worker.slow = Some(SlowReplay { policy, progress, goal, paid_at: local, hangs: false });
+        worker.slow = Some(SlowReplay {
+            policy,
+            progress,
+            goal,
+            paid_at: local,
+            hangs: false,
+            overrun_at: None,
+            allowed_bytes: BACKLOG_BYTES_MAX,
+        });
         (self.plan.loss, self.plan.corrupt, self.plan.detour) = (0, 0, (0, 1));
         self.plan.command_bytes_max = 8000;
         self.plan.load.cost_ns.fill(0);
@@ -98,15 +123,16 @@ impl World {
             return Ok(());
         };
         let backlog = slow.policy.backlog(slow.progress.replayed, end);
-        if passed_ns < LOAD_NS && backlog > BACKLOG_BYTES_MAX {
+        let now = self.now;
+        let worker = self.process(node).worker.as_mut();
+        let slow = worker.and_then(|it| it.slow.as_mut()).expect("it was just found");
+        if passed_ns < LOAD_NS && !slow.is_bounded(now, backlog) {
             let text = format!("the snapshots of node {node} are {backlog} bytes behind");
             return Err(Violation::new("backlog", text));
         }
         if passed_ns >= LOAD_NS {
+            slow.hangs = true;
             self.clients.iter_mut().for_each(|client| client.budget = 0);
-            if let Some(slow) = self.process(node).worker.as_mut().and_then(|it| it.slow.as_mut()) {
-                slow.hangs = true;
-            }
         }
         if passed_ns < LOAD_NS + LAPSE_NS {
             return self.look_again(Nanos(u64::MAX), self.phase);

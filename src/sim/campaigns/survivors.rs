@@ -264,7 +264,9 @@ impl World {
                     let at = self.now.plus(self.nemesis.random.below(SOON_NS / self.plan.pace) + 1);
                     self.schedule(at, Event::Start(node));
                 }
-                let until = self.now.plus(2 * AGREE_NS);
+                // A node that discards its log applies every command again, which can take as long
+                // as the run so far.
+                let until = self.now.plus(2 * AGREE_NS + self.now.0);
                 self.look_again(until, Phase::Lost(Stage::Back { until }))
             }
             Stage::Back { until } => {

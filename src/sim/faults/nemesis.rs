@@ -534,7 +534,7 @@ impl World {
     }
 
     /// In half of the runs, isolates all nodes but a majority. The majority excludes provisional and
-    /// corrupt nodes, and nodes with a crash still pending from the fault phase.
+    /// corrupt nodes, and nodes with a crash or a halt still pending from the fault phase.
     fn cut_off_the_rest(&mut self) {
         let sides = self.nemesis.random.next_u64();
         let whole = |node: usize| {
@@ -542,6 +542,7 @@ impl World {
             let whole = process.is_some_and(|process| !process.core.observe().provisional);
             whole
                 && self.nemesis.doomed_until[node] < self.now
+                && self.machines[node].twist.load(Relaxed) == 0
                 && self.faults.corruption.since[node].is_none()
         };
         let electable = |node: &usize| self.plan.is_electable(*node);

@@ -30,7 +30,7 @@ use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Discarded;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::MembershipChange;
+use quorate_control::changes::{ChangeProgress, MembershipChange};
 use quorate_control::sites::edit::SiteEdit;
 use quorate_replica::RoleState;
 
@@ -216,9 +216,13 @@ impl World {
         })
     }
 
-    /// The leader, if it serves and every other member follows it.
+    /// The leader, if it serves, changes no member, and every other member follows it.
     pub(crate) fn steady_leader(&self) -> Option<usize> {
         let leader = self.leader().filter(|node| self.is_open_leader(*node))?;
+        let (_, change) = self.machines[leader].process.as_ref()?.controller.members().fate();
+        if matches!(change, ChangeProgress::Open(_)) {
+            return None;
+        }
         let voters = self.voters();
         let follows = |node: usize| {
             self.machines[node].process.as_ref().is_some_and(|process| {

@@ -41,8 +41,9 @@ const ROTATIONS_MAX: u64 = 4;
 pub(crate) struct Rotations {
     step_at: Nanos,
     begun: u64,
-    /// The id of the new group key of the rotation that the operator has finished.
-    finished: Option<u8>,
+    /// The new group keys of the rotations that the operator has finished. A removed member may
+    /// still be in an earlier one.
+    finished: BTreeSet<u8>,
     /// The new client keys with which some client has signed.
     delivered: BTreeSet<u8>,
     /// The node that has been given an old key file, until it has replaced that.
@@ -75,7 +76,7 @@ impl World {
         let keys = Keyring::parse(&keys.text(&KeyKind::ALL)).expect("a key file can be read");
         self.trace.line(self.now, || format!("node {node}: its keys are {}", Progress::of(&keys)));
         if let Some(own) = keys.rotation().filter(|it| it.phase == rotation::Phase::Finishing)
-            && self.operator.keys.finished != Some(own.group)
+            && !self.operator.keys.finished.contains(&own.group)
         {
             return broken(format!("node {node} finishes {own} by itself"));
         }
@@ -242,7 +243,7 @@ impl World {
             return self.check_keys_are_accepted();
         }
         self.coverage.hit("rotation-finished", 1);
-        self.operator.keys.finished = Some(own.group);
+        self.operator.keys.finished.insert(own.group);
         match rotation::finish(&keys, own.client.into()) {
             Ok(keys) => self.store_keys(node, keys),
             Err(obstacle) => broken(format!("node {node} does not finish: {obstacle}")),
