@@ -27,12 +27,13 @@ use quorate_journal::storage::heap::{HeapHotTier, HeapMemory, HeapView};
 use quorate_machine::service::built_in::echo::Echo;
 use quorate_transport::channel::loans::Lent;
 use quorate_transport::stream::datagram::{DatagramHeader, FLAG_PADS};
-use quorate_transport::stream::network::{Destination, Network};
+use quorate_transport::stream::network::{Destination, Network, Recipients};
 
 pub const GROUP: GroupId = GroupId(0x67_726f_7570);
 pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024;
 pub(crate) const WINDOW_BYTES: u64 = 32 * 1024;
 pub(crate) const BODY_BYTES: usize = 1024;
+const NARROW_BYTES: usize = 600;
 pub const STEP_NS: u64 = 20 * Nanos::MICROSECOND;
 
 /// Network faults: probabilities in percent, and delays in nanoseconds.
@@ -55,6 +56,8 @@ pub struct Wire {
     pub cut_off: Vec<SocketAddr>,
     /// Pairs of addresses that are partitioned from each other.
     pub(crate) parted: Vec<[SocketAddr; 2]>,
+    /// Addresses whose links drop datagrams of more than [`NARROW_BYTES`].
+    pub(crate) narrow: Vec<SocketAddr>,
     /// The source of every datagram sent, delivered or not.
     pub(crate) sent_from: Vec<SocketAddr>,
     /// Mark headers as if datagrams had a MAC.
@@ -75,7 +78,9 @@ impl Wire {
     pub(crate) fn send(&mut self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
         self.sent_from.push(from);
         let parted = self.parted.iter().any(|pair| pair.contains(&from) && pair.contains(&to));
-        if parted || self.cut_off.contains(&from) || self.cut_off.contains(&to) {
+        let is_narrow = self.narrow.contains(&from) || self.narrow.contains(&to);
+        let is_too_large = is_narrow && bytes.len() > NARROW_BYTES;
+        if parted || is_too_large || self.cut_off.contains(&from) || self.cut_off.contains(&to) {
             return;
         }
         let copies = if self.random.below(100) < self.faults.duplicate { 2 } else { 1 };
@@ -174,6 +179,26 @@ impl Network for TestNetwork {
             }
         }
     }
+    fn send_on_path(
+        &mut self,
+        (to, datagram_bytes): (Recipients<'_>, usize),
+        header: &DatagramHeader,
+        prefix: &[u8],
+        bytes: &[u8],
+    ) {
+        let usual = self.wire.borrow().body_bytes;
+        self.wire.borrow_mut().body_bytes = usual.min(datagram_bytes - size_of::<DatagramHeader>());
+        match to {
+            Recipients::Destination(to) => self.send(to, header, prefix, bytes),
+            Recipients::Group => self.send(Destination::Members, header, prefix, bytes),
+            Recipients::Nodes(nodes) => {
+                for node in nodes {
+                    self.send(Destination::Node(*node), header, prefix, bytes);
+                }
+            }
+        }
+        self.wire.borrow_mut().body_bytes = usual;
+    }
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.members = members.collect();
     }
@@ -246,6 +271,7 @@ impl World {
             sends: Vec::new(),
             cut_off: Vec::new(),
             parted: Vec::new(),
+            narrow: Vec::new(),
             sent_from: Vec::new(),
             keyed: false,
             body_bytes: BODY_BYTES,

@@ -87,6 +87,18 @@ fn distant_client_gets_each_reply_after_one_round_trip_on_one_direct_channel() {
     }
 }
 
+/// Finding the size takes more round trips than the client waits on one channel.
+#[test]
+fn distant_client_gets_long_replies_through_a_tunnel_with_a_small_mtu() {
+    for round_trip_ns in [40 * MS, 100 * MS, 200 * MS] {
+        let mut world = cluster(round_trip_ns, Faults::default());
+        world.wire.borrow_mut().narrow.push(address(CLIENT));
+        let mut client = connect(&mut world);
+        execute(&mut world, &mut client, &[1; 6000]);
+        assert!(execute(&mut world, &mut client, &[2; 6000]) < round_trip_ns + 20 * MS);
+    }
+}
+
 #[test]
 fn distant_client_survives_loss_and_a_failover() {
     let mut world = cluster(ROUND_TRIP_NS, Faults { loss: 5, ..Faults::default() });

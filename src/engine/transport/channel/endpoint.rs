@@ -196,7 +196,7 @@ impl ChannelEnd {
             // The same peer may now forward the channel, on a path for smaller datagrams.
             self.path = PathMtu::new(usize::MAX);
         }
-        self.path.restart();
+        self.path.replace_channel();
         self.growth = Growth::new(self.window_bytes);
         self.receiver.set_window_bytes(now, self.window_bytes);
         (self.session, self.epoch, self.peer) = (session, epoch, peer);

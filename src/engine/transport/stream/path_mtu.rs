@@ -53,6 +53,8 @@ struct Gap {
 pub struct PathMtu {
     datagram_bytes: usize,
     gap: Option<Gap>,
+    /// The repairs that were lost on earlier channels. They count for the next gap.
+    earlier_naks: u8,
     /// The size of the last probe, or 0.
     probed_bytes: u16,
     /// Jumbo datagrams were lost although their probe had arrived. Each new attempt would stall the path.
@@ -62,7 +64,7 @@ pub struct PathMtu {
 impl PathMtu {
     #[must_use]
     pub const fn new(datagram_bytes: usize) -> Self {
-        Self { datagram_bytes, gap: None, probed_bytes: 0, has_lost_jumbo: false }
+        Self { datagram_bytes, gap: None, earlier_naks: 0, probed_bytes: 0, has_lost_jumbo: false }
     }
 
     /// Returns the size of a probe to send, if the path might carry more than it does.
@@ -109,6 +111,15 @@ impl PathMtu {
         self.gap = None;
     }
 
+    /// A new channel takes the place of one on the same path. A distant client gives up a stuck channel
+    /// sooner than enough repairs are lost, so their count must outlast it.
+    pub(crate) fn replace_channel(&mut self) {
+        if let Some(gap) = self.gap.take() {
+            // The last one may only have been in flight.
+            self.earlier_naks = (gap.naks.min(NAKS_MIN) - 1) as u8;
+        }
+    }
+
     /// The receiver, which has everything below `received`, asks for `ranges`. Each call counts as
     /// one repair, so leave out a request that the sender suppresses.
     pub fn on_nak(&mut self, now: Nanos, received: Position, ranges: &[NakRange]) {
@@ -117,7 +128,8 @@ impl PathMtu {
         };
         let bytes = first.to.get().saturating_sub(received.0) as usize;
         let known = self.gap.filter(|gap| gap.from == received);
-        let naks = known.map_or(1, |gap| gap.naks.saturating_add(1));
+        let earlier = core::mem::take(&mut self.earlier_naks).into();
+        let naks = known.map_or(earlier, |gap| gap.naks).saturating_add(1);
         let judged_from = match known {
             None => now.plus(STUCK_NS),
             // On a long path, all of these repairs may be in flight at once.
