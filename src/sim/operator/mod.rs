@@ -216,11 +216,12 @@ impl World {
         })
     }
 
-    /// The leader, if it serves, changes no member, and every other member follows it.
+    /// The leader, if it serves, every other member follows it, and no member change of the faults is open.
     pub(crate) fn steady_leader(&self) -> Option<usize> {
         let leader = self.leader().filter(|node| self.is_open_leader(*node))?;
-        let (_, change) = self.machines[leader].process.as_ref()?.controller.members().fate();
-        if matches!(change, ChangeProgress::Open(_)) {
+        let process = self.machines[leader].process.as_ref()?;
+        let is_open = matches!(process.controller.members().fate(), (_, ChangeProgress::Open(_)));
+        if is_open && process.change.is_some() {
             return None;
         }
         let voters = self.voters();
