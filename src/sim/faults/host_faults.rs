@@ -59,11 +59,13 @@ pub(crate) struct HostFaults {
     random: Prng,
     /// How far the one bad wall clock is off, ns.
     clock_error_ns: i64,
+    /// It has been wrong while the cluster had only one voter. An observer may get a vote later.
+    has_misled: bool,
 }
 
 impl HostFaults {
     pub(super) fn new(seed: u64) -> Self {
-        Self { random: Prng::new(seed ^ 0x484F_5354), clock_error_ns: 0 }
+        Self { random: Prng::new(seed ^ 0x484F_5354), clock_error_ns: 0, has_misled: false }
     }
 }
 
@@ -129,6 +131,7 @@ impl World {
         let node = self.plan.node_with_bad_clock();
         self.machines[node].clock.step_wall(by_ns);
         self.faults.host.clock_error_ns = by_ns;
+        self.faults.host.has_misled |= self.plan.voters().count() < 2;
         self.coverage.hit(name, 1);
         self.trace.line(self.now, || format!("node {node}: {name}"));
     }
@@ -143,7 +146,7 @@ impl World {
         let (plan, Some(process)) = (&self.plan, &self.machines[node].process) else {
             return Ok(());
         };
-        if !plan.host_faults || plan.members_change || plan.solo || plan.voters().count() < 2 {
+        if !plan.host_faults || plan.members_change || plan.solo || self.faults.host.has_misled {
             return Ok(());
         }
         let (time, real) = (process.core.state().time(), Clock::new(0, 0).wall(self.now));
