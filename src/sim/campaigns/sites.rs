@@ -104,6 +104,9 @@ impl World {
     ) -> Result<(), Violation> {
         let Some(sites) = after.sites() else { return Ok(()) };
         let before = *self.process(leader).controller.members().list();
+        if self.is_replacing(&before, after) {
+            return Ok(());
+        }
         if !self.plan.sites {
             return Self::check_first_site(&before, after);
         }

@@ -179,6 +179,7 @@ pub const CHECKERS: &[&str] = &[
     "restore",
     "sole_voter",
     "site_edit",
+    "replacement",
     "dns_name",
     "new_address",
     "schema",

@@ -67,7 +67,7 @@ impl Voters {
     }
 }
 
-fn record(plan: &Plan, node: usize) -> ListedMember {
+pub(crate) fn record(plan: &Plan, node: usize) -> ListedMember {
     let role = if plan.observers[node] { MemberRole::Observer } else { MemberRole::Voter };
     let address = Endpoint::Node(node).address();
     let name = format!("node-{node}");

@@ -14,6 +14,7 @@ mod first_site;
 mod held_names;
 pub(crate) mod keys;
 mod narrow_link;
+mod replacement;
 mod settings;
 mod site_edits;
 pub(crate) mod snapshots;
@@ -76,6 +77,11 @@ const AFTER_THE_FAULTS: &[Chore] = &[
     World::readdress,
     World::await_readdressed,
     World::await_steady_cluster,
+    World::lose_host,
+    World::remove_lost_host,
+    World::add_new_host,
+    World::promote_new_host,
+    World::await_steady_cluster,
     World::try_narrow_link,
     World::await_steady_cluster,
     World::try_bad_disk,
@@ -96,6 +102,7 @@ pub(crate) struct Operator {
     names: held_names::HeldNames,
     shown_discards: Vec<(NodeId, Discarded)>,
     link: Option<narrow_link::Trial>,
+    lost_host: Option<replacement::LostHost>,
     take_over: take_over::TakeOver,
     rename_at: Nanos,
     /// Bit mask of the nodes that the operator has stopped.
@@ -120,6 +127,7 @@ impl Operator {
             names: held_names::HeldNames::default(),
             shown_discards: Vec::new(),
             link: None,
+            lost_host: None,
             take_over: take_over::TakeOver::default(),
             rename_at: Nanos(0),
             down: 0,
@@ -157,7 +165,8 @@ impl World {
     /// Begins the chores on a healed network, and the convergence after them.
     pub(crate) fn finish_duties(&mut self) -> Result<(), Violation> {
         let is_repeated = core::mem::replace(&mut self.operator.has_done_chores, true);
-        if is_repeated || !DUTIES.iter().any(|duty| self.plan.uses(*duty)) {
+        let has_duty = DUTIES.iter().any(|duty| self.plan.uses(*duty));
+        if is_repeated || !(has_duty || self.plan.replaces_a_host()) {
             return self.begin_convergence(0).map(drop);
         }
         self.begin_chores(AFTER_THE_FAULTS)

@@ -97,6 +97,7 @@ pub const STATES: &[&str] = &[
     "restored-on-spare",
     "site-renamed",
     "first-site",
+    "host-replaced",
     "name-resolved",
     "member-moved",
     "readdressed",

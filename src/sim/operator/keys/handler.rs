@@ -28,6 +28,8 @@ const REQUEST_NS: u64 = Nanos::SECOND;
 pub(crate) struct RotationHandler {
     /// The other members, and the last report of each.
     members: BTreeMap<NodeId, Option<Progress>>,
+    /// The removed members, as far as the key file has recorded them.
+    removed: Nodes,
     offered: Option<Progress>,
     offer_at: Nanos,
     /// The refused datagrams at the last request for a key file, and when the next may follow.
@@ -53,6 +55,7 @@ impl RotationHandler {
         let core = KeyCensus::new(Arc::clone(&census_key), results, bounded(0).0);
         let handler = Self {
             members: BTreeMap::new(),
+            removed: Nodes::default(),
             offered: None,
             offer_at: Nanos(0),
             refused: 0,
@@ -79,11 +82,18 @@ impl World {
         self.follow_members(node);
         self.request_key_file(node);
         let keys = self.key_file(node);
-        let custody = keys.custody().with_former(removed(&self.process(node).controller));
+        let controller = &self.process(node).controller;
+        let leads = controller.election().leads();
+        let removed = removed(controller);
+        let custody = keys.custody().after_removals(self.handler(node).removed, removed, leads);
         if custody != keys.custody() {
             let mut changed = (*keys).clone();
             changed.set_custody(custody);
             self.store_keys(node, Some(changed))?;
+        }
+        // A full disk makes the node try again.
+        if self.key_file(node).custody() == custody {
+            self.handler(node).removed = removed;
         }
         if keys.rotation().is_some() {
             let mut members: Vec<_> = self.handler(node).members.values().copied().collect();

@@ -28,7 +28,7 @@ use crate::world::keyed::first_keys;
 use crate::world::wire::SharedPort;
 use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::prng::Prng;
-use quorate_base::types::{Nanos, Sequence};
+use quorate_base::types::{Nanos, NodeId, Sequence};
 use quorate_replica::clients::key_census::Census;
 use quorate_transport::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate_transport::auth::rotation::{self, Progress, Secrets};
@@ -112,6 +112,20 @@ impl World {
                     return broken(format!("node {node} and client {client} have other keys"));
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Checks the key file of `leader` after a new host has got the id of one that is lost with the keys.
+    pub(super) fn check_holder_is_named(
+        &mut self,
+        leader: usize,
+        lost: NodeId,
+    ) -> Result<(), Violation> {
+        let removed = removed(&self.process(leader).controller);
+        let custody = self.key_file(leader).custody();
+        if self.plan.uses(Feature::KeyRotation) && !custody.holders(removed).contains(lost) {
+            return broken(format!("node {leader} forgets that node {} has the keys", lost.0));
         }
         Ok(())
     }

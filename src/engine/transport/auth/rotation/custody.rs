@@ -89,10 +89,16 @@ impl Custody {
         Self { identity, ..self.with_former(own.former) }
     }
 
-    /// The record after the member list has changed. `seen` has the ids that were removed earlier. If
-    /// one of them is in use again, the list no longer says that its first owner was removed.
+    /// The record after the member list has changed. `seen` has the ids that were removed earlier. Only
+    /// the leader records that one is in use again, because another node may be replaying old lists.
     #[must_use]
-    pub const fn after_reuse(self, seen: Nodes, removed: Nodes) -> Self {
+    pub const fn after_removals(self, seen: Nodes, removed: Nodes, leads: bool) -> Self {
+        let custody = self.with_former(seen.with(removed));
+        if leads { custody.after_reuse(seen, removed) } else { custody }
+    }
+
+    /// If an id of `seen` is in use again, the list no longer says that its first owner was removed.
+    pub(super) const fn after_reuse(self, seen: Nodes, removed: Nodes) -> Self {
         let exposed = self.exposed.with(seen.without(removed).without(self.cleared));
         Self { cleared: Nodes(self.cleared.0 & removed.0), exposed, ..self }
     }

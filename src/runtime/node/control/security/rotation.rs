@@ -179,8 +179,7 @@ impl RotationHandler {
         }
     }
 
-    /// Records the removed members' ids in the key file. Only the leader also records that one is in use
-    /// again, because another node may be replaying old member lists.
+    /// Records the removed members' ids in the key file.
     fn follow_removals(
         &mut self,
         now: Nanos,
@@ -189,10 +188,8 @@ impl RotationHandler {
         events: &mut EventSink,
     ) {
         let (seen, removed) = (self.removed, removed(controller));
-        let recorded = |own: &Keyring| {
-            let custody = own.custody().with_former(seen.with(removed));
-            if controller.election().leads() { custody.after_reuse(seen, removed) } else { custody }
-        };
+        let leads = controller.election().leads();
+        let recorded = |own: &Keyring| own.custody().after_removals(seen, removed, leads);
         let step = |own: &Keyring| {
             Ok((recorded(own) != own.custody()).then(|| {
                 let mut changed = own.clone();

@@ -1,0 +1,142 @@
+//! After the faults, a member's host is lost for good. The operator removes the member, adds a new host
+//! under the same id, and gives it the old one's vote.
+//!
+//! # Invariants
+//!
+//! * `replacement`: each of these changes commits, and the new host catches up.
+//! * `replacement`: the new member takes the place that the old one has left at its site.
+//! * `key_rotation`: the leader's key file still says that the lost host may hold the keys.
+
+use std::rc::Rc;
+
+use crate::check::Violation;
+use crate::faults::members::record;
+use crate::faults::nemesis::AGREE_NS;
+use crate::features::Feature;
+use crate::host::machine::Process;
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::types::NodeId;
+use quorate_control::changes::MembershipChange;
+
+/// The member whose host is lost, as it was listed.
+#[derive(Clone, Copy)]
+pub(super) struct LostHost {
+    member: ListedMember,
+    site: Option<SiteName>,
+    /// It has voted, or would have if its site had been active.
+    had_vote: bool,
+}
+
+impl Plan {
+    pub(super) fn replaces_a_host(&self) -> bool {
+        let has_logged_list = self.uses(Feature::MemberChanges) || self.uses(Feature::Sites);
+        has_logged_list && self.chance("replaced-host", 50)
+    }
+}
+
+fn is_member(list: &MemberList, node: NodeId) -> bool {
+    list.members().any(|member| member.node() == node)
+}
+
+fn has_vote(list: &MemberList, node: NodeId) -> bool {
+    list.votes(node) || list.sites().is_some_and(|sites| sites.is_eligible(node))
+}
+
+impl World {
+    pub(super) fn lose_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        if !self.plan.replaces_a_host() {
+            return Ok(true);
+        }
+        let Some(leader) = self.steady_leader() else {
+            return self.keep_waiting(waited_ns > AGREE_NS, "liveness", "a member does not follow");
+        };
+        let list = *self.process(leader).controller.members().list();
+        let has_spare_voter = self.voters().count() > 2;
+        let others = list.members().filter(|it| usize::from(it.node().0) != leader);
+        let spares: Vec<_> = others.filter(|it| has_spare_voter || !it.is_voter()).collect();
+        let draw = self.operator.random.below(spares.len().max(1) as u64);
+        if let Some(&&member) = spares.get(draw as usize) {
+            let site = list.sites().and_then(|sites| sites.of(member.node()));
+            let had_vote = has_vote(&list, member.node());
+            self.operator.lost_host = Some(LostHost { member, site, had_vote });
+            let node = usize::from(member.node().0);
+            self.operator.down |= 1 << node;
+            self.crash(node);
+        }
+        Ok(true)
+    }
+
+    pub(super) fn remove_lost_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        let Some(lost) = self.operator.lost_host else { return Ok(true) };
+        let node = lost.member.node();
+        self.make_change(waited_ns, MembershipChange::Remove(node), |list| !is_member(list, node))
+    }
+
+    pub(super) fn add_new_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        let Some(lost) = self.operator.lost_host else { return Ok(true) };
+        let id = lost.member.node();
+        let node = usize::from(id.0);
+        let member = record(&self.plan, node).with(MemberRole::Observer, lost.member.priority);
+        let change = MembershipChange::Add { member, again: true };
+        if !self.make_change(waited_ns, change, |list| is_member(list, id))? {
+            return Ok(false);
+        }
+        let leader = self.leader().expect("it has made the change");
+        let list = self.process(leader).controller.members().list();
+        if list.sites().and_then(|sites| sites.of(id)) != lost.site {
+            let text = format!("node {node} was at {:?}, and is now in {list:?}", lost.site);
+            return Err(Violation::new("replacement", text));
+        }
+        self.check_holder_is_named(leader, id)?;
+        self.wipe(node);
+        let key_file = self.machines[leader].port.borrow().key_file.as_ref().map(Rc::clone);
+        self.machines[node].port.borrow_mut().key_file = key_file;
+        self.operator.down &= !(1 << node);
+        self.schedule(self.now.plus(1), Event::Start(node));
+        Ok(true)
+    }
+
+    pub(super) fn promote_new_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
+        let Some(lost) = self.operator.lost_host else { return Ok(true) };
+        let node = lost.member.node();
+        // The leader decides which of the nodes that never lead have a vote.
+        let needs_vote = lost.had_vote && !self.machines[usize::from(node.0)].always_follower;
+        let change = MembershipChange::Promote { node, priority: lost.member.priority };
+        let is_done =
+            !needs_vote || self.make_change(waited_ns, change, |it| has_vote(it, node))?;
+        if is_done {
+            self.coverage.hit("host-replaced", 1);
+            self.operator.lost_host = None;
+        }
+        Ok(is_done)
+    }
+
+    /// Whether the change from `before` to `after` is a step of the replacement.
+    pub(crate) fn is_replacing(&self, before: &MemberList, after: &MemberList) -> bool {
+        let Some(lost) = self.operator.lost_host else { return false };
+        let node = lost.member.node();
+        is_member(before, node) != is_member(after, node)
+    }
+
+    /// Asks for `change` until every member has a committed list that `is_changed`.
+    fn make_change(
+        &mut self,
+        waited_ns: u64,
+        change: MembershipChange,
+        is_changed: impl Fn(&MemberList) -> bool,
+    ) -> Result<bool, Violation> {
+        if let Some(leader) = self.leader().filter(|leader| self.is_open_leader(*leader)) {
+            let Process { core, controller, .. } = &*self.process(leader);
+            let is_committed = core.list().end <= core.observe().commit.0;
+            if !is_changed(controller.members().list()) {
+                self.ask_for_change(leader, change, None);
+            } else if is_committed && self.all_lists(&is_changed) {
+                return Ok(true);
+            }
+        }
+        self.keep_waiting(waited_ns > AGREE_NS, "replacement", &format!("{change:?} is not made"))
+    }
+}
