@@ -78,10 +78,11 @@ fn removed_node_that_was_away_learns_of_its_removal() -> Result<(), Violation> {
     stage.until_so(|stage| stage.process(2).controller.is_removed())
 }
 
-/// The founder ignores the leader until it has been sent the skipped entries, which happens every 200 ms.
+/// The founder ignores the others until it has been sent the skipped entries, which happens every 200 ms.
+/// If it returns at once, they have not elected a new leader yet.
 #[test]
 fn wiped_founder_joins_a_grown_cluster_that_has_skipped_an_entry() -> Result<(), Violation> {
-    for away_ms in (500..700).step_by(40) {
+    for away_ms in (2..20).step_by(4).chain((500..700).step_by(40)) {
         let mut script = Script::of(3);
         script.plan.observers = vec![false, true, true];
         script.plan.allow_member_changes();

@@ -17,7 +17,7 @@ use crate::election::{CoreStatus, Input};
 use crate::forced_recovery::online::{Notice, Order, Reaction};
 use crate::forced_recovery::overwrite::Situation;
 use crate::forced_recovery::precedence::Activity;
-use crate::message::{Envelope, Message, VoterStatus};
+use crate::message::{Envelope, Message};
 use crate::output::{Output, Record, Report};
 use quorate_base::frame::levels::OUTPUT_LEVEL;
 use quorate_base::frame::members::MemberList;
@@ -210,11 +210,9 @@ impl Controller {
             return Admission::Rejected;
         }
         if !self.skips.admit(now, node, sender.skipped) {
-            // The skipped entries may arrive later than a node without state would bootstrap.
-            let leads = matches!(envelope.message, Message::Lead { .. });
-            if leads && self.election.standing() == VoterStatus::Stateless {
-                self.listen_for_leader();
-            }
+            // A cluster exists, then. The election would learn that only after the skipped entries have
+            // arrived, and by that time a node without state may have created a second one.
+            self.election.set_never_bootstraps(true);
             return Admission::Consumed;
         }
         if let Some(release) = sender.release.filter(|_| is_own_generation) {
