@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * A member that shows any sign of life never counts as absent.
-//! * A member whose history has a leader, or is about to elect one, counts as led.
+//! * A member of another history that has a leader, or is about to elect one, counts as led.
 
 use super::rules::OverrideRefusal;
 use crate::disk::DiskState;
@@ -28,7 +28,7 @@ pub struct Poll {
     opinions: Vec<(NodeId, PreVoteReply)>,
     /// The members from whose address any datagram came.
     alive: Vec<NodeId>,
-    /// The members whose last statement shows a history that has or is about to elect a leader.
+    /// The members whose last statement shows another history that has or is about to elect a leader.
     healthy: Vec<NodeId>,
 }
 
@@ -76,6 +76,8 @@ impl Poll {
         let is_listed = |node| sender == Some(node);
         if let Some((node, statement)) = Statement::decode(bytes, group)
             && is_listed(node)
+            // For a second after this node has stopped, its own history still counts on its vote.
+            && statement.log.generation != self.promised.generation
         {
             self.healthy.retain(|it| *it != node);
             self.healthy.extend(statement.is_healthy().then_some(node));
@@ -166,8 +168,36 @@ fn are_quorum(list: &MemberList, said: &[(NodeId, PreVoteReply)], generation: Ge
 
 #[cfg(test)]
 mod tests {
+    use zerocopy::IntoBytes;
+
     use super::*;
     use quorate_base::frame::members::{ListedMember, MemberRole};
+
+    /// Whether a member without a leader counts as led, if it states that `counter` can elect one.
+    fn counts_as_led(counter: u32) -> bool {
+        let (group, member) = (GroupId(7), NodeId(1));
+        let generation = |counter| Generation { counter, random: 1 };
+        let promised = Leadership { generation: generation(2), ..Leadership::default() };
+        let mut poll = Poll::new(vec![member], promised, 0);
+        let mut statement = Statement { counts: true, ..Statement::default() };
+        statement.log.generation = generation(counter);
+        poll.receive(group, Some(member), Some(statement.encode(group, member).as_bytes()));
+        let answer = PreVoteReply {
+            round: 0,
+            hears: false,
+            seen_leader: true,
+            standing: VoterStatus::Clean,
+            recency: Recency::default(),
+            disk: DiskState::Good,
+        };
+        poll.opinions.push((member, answer));
+        poll.finish().unwrap()[0].1.hears
+    }
+
+    #[test]
+    fn own_history_is_not_taken_for_led_on_the_strength_of_the_stopped_nodes_vote() {
+        assert_eq!([1, 2, 3].map(counts_as_led), [true, false, true]);
+    }
 
     #[test]
     fn waiting_node_of_a_higher_generation_is_no_witness() {
