@@ -114,7 +114,8 @@ impl World {
         let is_second_active = |sites: Sites| self.plan.site_name(sites, true) == sites.active();
         let is_active = |node: &usize| self.plan.observers[*node] == is_second_active(sites);
         let votes = |list: &MemberList, node: usize| list.votes(NodeId(node as u16));
-        let active = || (0..self.plan.nodes).filter(is_active);
+        let members = || after.members().map(|member| usize::from(member.node().0));
+        let active = || members().filter(is_active);
         let has_majority =
             2 * active().filter(|node| votes(after, *node)).count() > active().count();
         let is_wrong = |node: &usize| match (votes(&before, *node), votes(after, *node)) {

@@ -342,6 +342,7 @@ impl Sessions {
                 } else if outcome == Outcome::Forgotten {
                     entry.1 == hash
                         || entry.0 <= self.undigested
+                        || number <= logged.inherited
                         || number + COMPARED < logged.commands.len() as u64
                 } else {
                     entry == (sequence, hash)
