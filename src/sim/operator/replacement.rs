@@ -70,24 +70,24 @@ impl World {
     }
 
     pub(super) fn remove_lost_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(lost) = self.operator.lost_host else { return Ok(true) };
-        let node = lost.member.node();
+        let Some(host) = self.operator.lost_host else { return Ok(true) };
+        let node = host.member.node();
         self.make_change(waited_ns, MembershipChange::Remove(node), |list| !is_member(list, node))
     }
 
     pub(super) fn add_new_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(lost) = self.operator.lost_host else { return Ok(true) };
-        let id = lost.member.node();
+        let Some(host) = self.operator.lost_host else { return Ok(true) };
+        let id = host.member.node();
         let node = usize::from(id.0);
-        let member = record(&self.plan, node).with(MemberRole::Observer, lost.member.priority);
+        let member = record(&self.plan, node).with(MemberRole::Observer, host.member.priority);
         let change = MembershipChange::Add { member, again: true };
         if !self.make_change(waited_ns, change, |list| is_member(list, id))? {
             return Ok(false);
         }
         let leader = self.leader().expect("it has made the change");
         let list = self.process(leader).controller.members().list();
-        if list.sites().and_then(|sites| sites.of(id)) != lost.site {
-            let text = format!("node {node} was at {:?}, and is now in {list:?}", lost.site);
+        if list.sites().and_then(|sites| sites.of(id)) != host.site {
+            let text = format!("node {node} was at {:?}, and is now in {list:?}", host.site);
             return Err(Violation::new("replacement", text));
         }
         self.check_holder_is_named(leader, id)?;
@@ -100,11 +100,11 @@ impl World {
     }
 
     pub(super) fn promote_new_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(lost) = self.operator.lost_host else { return Ok(true) };
-        let node = lost.member.node();
+        let Some(host) = self.operator.lost_host else { return Ok(true) };
+        let node = host.member.node();
         // The leader decides which of the nodes that never lead have a vote.
-        let needs_vote = lost.had_vote && !self.machines[usize::from(node.0)].always_follower;
-        let change = MembershipChange::Promote { node, priority: lost.member.priority };
+        let needs_vote = host.had_vote && !self.machines[usize::from(node.0)].always_follower;
+        let change = MembershipChange::Promote { node, priority: host.member.priority };
         let is_done =
             !needs_vote || self.make_change(waited_ns, change, |it| has_vote(it, node))?;
         if is_done {
@@ -116,8 +116,8 @@ impl World {
 
     /// Whether the change from `before` to `after` is a step of the replacement.
     pub(crate) fn is_replacing(&self, before: &MemberList, after: &MemberList) -> bool {
-        let Some(lost) = self.operator.lost_host else { return false };
-        let node = lost.member.node();
+        let Some(host) = self.operator.lost_host else { return false };
+        let node = host.member.node();
         is_member(before, node) != is_member(after, node)
     }
 
