@@ -148,6 +148,7 @@ impl World {
         let written = process.map_or(0, |process| process.core.observe().tail.position.0);
         self.crash(node);
         self.nemesis.blank |= 1 << node;
+        self.machines[node].has_rotted = true;
         if (draw >> 58).is_multiple_of(4) {
             return self.rot_state(node, draw);
         }

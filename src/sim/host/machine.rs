@@ -294,6 +294,8 @@ pub(crate) struct Machine {
     pub(crate) primary_doublings: u32,
     /// A nonzero value makes the service state diverge.
     pub(crate) twist: Arc<AtomicU64>,
+    /// A file was corrupted since the last process ended.
+    pub(crate) has_rotted: bool,
     /// The newest service version of its build.
     pub(crate) build: u32,
     /// The operator has configured room for higher limits.
@@ -358,6 +360,7 @@ impl Machine {
             disk_stalls_until: Nanos(0),
             primary_doublings: 0,
             twist: Arc::default(),
+            has_rotted: false,
             build: 1,
             has_room: false,
             stopped: None,

@@ -284,7 +284,10 @@ impl World {
             Ok(mut started) => {
                 started.foreign_disk = self.has_foreign_disk(node);
                 started.stateless |= started.foreign_disk;
-                started.rotted = self.is_blank(node) && !started.stateless;
+                // An observer is stateless for good, so that does not tell its damage from a new disk.
+                let is_damaged = core::mem::take(&mut self.machines[node].has_rotted)
+                    || self.faults.corruption.since[node].is_some();
+                started.rotted = is_damaged || (self.is_blank(node) && !started.stateless);
                 if let Some(opened) = &mut started.opened {
                     self.see_opened(node, opened);
                 }
