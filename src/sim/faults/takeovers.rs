@@ -8,6 +8,7 @@ use super::nemesis::Phase;
 use crate::faults::{Fault, Strike};
 use crate::features::Feature;
 use crate::workload::client::Claim;
+use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::prng::Prng;
@@ -23,6 +24,13 @@ pub(crate) struct Takeovers {
 impl Takeovers {
     pub(super) fn new(seed: u64) -> Self {
         Self { random: Prng::new(seed ^ 0x434C_4149) }
+    }
+}
+
+impl Plan {
+    /// Commands from below level 5 have no digests, so a careless client would get their replies.
+    pub(crate) fn compares_all_commands(&self) -> bool {
+        !self.upgrade || self.older_level(0) >= LEVEL_5
     }
 }
 
@@ -56,8 +64,7 @@ impl World {
         let [other, mut claimer] =
             [(); 2].map(|()| random.below(self.clients.len() as u64) as usize);
         let owner = owner.unwrap_or(other);
-        // Commands from below level 5 have no digests, so a careless client would get their replies.
-        let kinds = if self.plan.upgrade && self.plan.older_level(0) < LEVEL_5 { 2 } else { 3 };
+        let kinds = if self.plan.compares_all_commands() { 3 } else { 2 };
         let how = [Claim::TakeOver, Claim::Resend, Claim::Careless][random.below(kinds) as usize];
         // The session that the claimer abandons stays until it times out; leave room for new ones.
         if !self.may_abandon_session()

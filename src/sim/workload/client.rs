@@ -150,6 +150,7 @@ pub(crate) struct SimClient {
     name: Option<u64>,
     /// The session and the id of the current instance, once it has been open.
     opened: Option<(SessionId, u64)>,
+    may_be_careless: bool,
     /// The current instance has sent another command under a used number.
     mismatched: bool,
     /// The engine has rejected a command, so a session with strict order must be taken over.
@@ -195,6 +196,7 @@ impl SimClient {
             first_ticket: None,
             name: None,
             opened: None,
+            may_be_careless: plan.compares_all_commands(),
             mismatched: false,
             halted: false,
             has_resumed: false,
@@ -312,7 +314,10 @@ impl SimClient {
 
     /// The current ticket, and the commands to resend with it.
     fn to_resend(&self, copied: bool) -> Option<Handover> {
-        let ticket = self.library.ticket().filter(|_| !self.mismatched && !self.closes)?;
+        // Until a takeover has ended, the ticket has an old number, which makes a resumption careless.
+        let is_stale = self.opened.is_none() && !self.has_resumed && !self.may_be_careless;
+        let ticket =
+            self.library.ticket().filter(|_| !self.mismatched && !self.closes && !is_stale)?;
         let again = (self.waiting.iter().map(|(request, waiting)| (*request, *waiting)))
             .chain(self.again.iter().copied())
             .filter(|(request, _)| matches!(request, Request::Command(_)))
