@@ -33,9 +33,10 @@ impl Plan {
         } else {
             self.pick("older-level", &unfinalized)
         };
-        // Clients use only what the cluster offers from its start.
+        // Clients and sites use only what the cluster offers from its start.
         let needs = [
             (Feature::Gateway, LEVEL_4),
+            (Feature::Sites, LEVEL_4),
             (Feature::StrictOrder, LEVEL_6),
             (Feature::Names, LEVEL_7),
         ];
