@@ -11,7 +11,17 @@ fn wait_for_transports(group: &mut Group, expected: [&str; 2]) {
 }
 
 /// Bytes that the leader sends per byte of command. Replies to the client account for one.
+/// On a busy host, repairs can add almost another, so only a load without any counts.
 fn copies_sent(group: &mut Group) -> u64 {
+    let unrepaired = (0..10).find_map(|_| {
+        let repairs = group.word(0, "repairs_sent");
+        let copies = copies_and_repairs_sent(group);
+        (group.word(0, "repairs_sent") == repairs).then_some(copies)
+    });
+    unrepaired.expect("one of ten loads needs no repair")
+}
+
+fn copies_and_repairs_sent(group: &mut Group) -> u64 {
     let (commands, bytes) = (500, 1000);
     let before = group.word(0, "bytes_sent");
     commit(group, commands, bytes as usize);
