@@ -4,7 +4,7 @@
 //! # Invariants
 //!
 //! * `replacement`: each of these changes commits, and the new host catches up.
-//! * `replacement`: the new member takes the place that the old one has left at its site.
+//! * `replacement`: the new member joins the site of the old one.
 //! * `key_rotation`: the leader's key file still says that the lost host may hold the keys.
 
 use std::rc::Rc;

@@ -175,7 +175,8 @@ mod tests {
 
     /// Whether a member without a leader counts as led, if it states that `counter` can elect one.
     fn counts_as_led(counter: u32) -> bool {
-        let (group, member) = (GroupId(7), NodeId(1));
+        let group = GroupId(7);
+        let member = NodeId(1);
         let generation = |counter| Generation { counter, random: 1 };
         let promised = Leadership { generation: generation(2), ..Leadership::default() };
         let mut poll = Poll::new(vec![member], promised, 0);
