@@ -16,7 +16,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::OutputEvent;
 use super::fill::Fill;
 use super::format::{FormatError, block_length};
-use super::holes::{History, total};
+use super::holes::History;
 use super::scan::Scan;
 use super::source::{ABSENT, Anchor, Answer, PIECE, Request};
 use crate::Disk;
@@ -329,7 +329,7 @@ impl SegmentCopy {
             if self.scan.mark().position > anchor.0 || !knows(history, named, new_names) {
                 return Ok(Progress::Later);
             }
-            let reached = total(self.scan.spans.iter().map(|span| span.next));
+            let reached = self.scan.total();
             if self.fill.is_none() && reached > self.hole.start && !runs.is_empty() {
                 let mut next: Vec<_> = self.scan.spans.iter().map(|span| span.next).collect();
                 for run in runs.iter().rev() {

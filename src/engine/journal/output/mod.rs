@@ -18,6 +18,7 @@
 //! * An entry's messages become visible together, and a block holds only whole entries.
 //! * A message stays in the catalog until it is written, or dropped because the disk is failing.
 //! * The log that produced the messages of a hole stays until a rebuild from it has been tried.
+//! * A start judges a fill by the log, as it does a segment, so a fill needs no later segment.
 //! * A segment gets its index file only after it and its successor are synced.
 //! * Retention deletes only indexed segments, so the stream counters in the newest one survive.
 
@@ -25,6 +26,7 @@ mod audit;
 #[doc(hidden)]
 pub mod by_entry;
 mod catalog;
+mod confirmation;
 pub mod copy;
 pub mod fetch;
 mod fill;

@@ -8,8 +8,9 @@ use std::sync::{Arc, Mutex};
 use crossbeam_channel::{Receiver, bounded};
 
 use super::catalog::{Catalog, Segment, Store};
+use super::confirmation::Confirmation;
 use super::format::{Span, decode_index};
-use super::holes::{History, total};
+use super::holes::History;
 use super::maintenance::{OutputMaintainer, write_index};
 use super::purged::{parse_purged_name, record_purged};
 use super::queue::{OutputFloor, Producer, Queue, QueueWakers};
@@ -22,11 +23,11 @@ use super::{
     UNINDEXED_SEGMENTS_MAX, fills_among, index_name, output_segment_name, remove_if_present,
     segments_among,
 };
-use crate::segment::files::{LogFiles, Presence, first_segment};
+use crate::segment::files::{LogFiles, first_segment};
 use crate::{Disk, DurableFile};
 use quorate_base::frame::lineage::Lineage;
 use quorate_base::frame::output::StreamName;
-use quorate_base::types::{Generation, GroupId, Nanos, Position, Timestamp};
+use quorate_base::types::{Generation, Nanos, Position, Timestamp};
 
 /// Events that wait for the control thread, at most.
 const EVENTS_MAX: usize = 16;
@@ -53,67 +54,6 @@ pub struct Reopened {
     pub damaged_bytes: u64,
     /// Bytes of entries that the log does not have, because they were truncated or replaced.
     pub foreign_bytes: u64,
-}
-
-/// The log, as far as a start will apply it.
-struct Confirmation<'a, D: Disk> {
-    log: LogFiles<'a, D>,
-    group: GroupId,
-    limit: Position,
-    /// Of a state at or after `log_start`. It stands in for the log before that.
-    lineage: &'a Lineage,
-    log_start: Position,
-    /// Whether a mark was rejected for a reason other than the limit.
-    contradicted: bool,
-}
-
-impl<D: Disk> Confirmation<'_, D> {
-    /// Whether the log has the marked entry. `None` if that cannot be known.
-    fn has(&mut self, mark: &Mark) -> Option<bool> {
-        if mark.position == Position(0) {
-            return Some(true);
-        }
-        let has = match self.log.look_at_entry(self.group, mark.position) {
-            Ok(Presence::Entry(found)) => found.chain == mark.chain,
-            Ok(Presence::Nothing) => false,
-            _ if mark.position <= self.log_start => self.lineage_has(mark)?,
-            Ok(Presence::Unknown) | Err(_) => return None,
-        };
-        self.contradicted |= !has;
-        Some(has)
-    }
-
-    fn lineage_has(&self, mark: &Mark) -> Option<bool> {
-        self.lineage.has_entry(mark.generation, mark.position, mark.time)
-    }
-
-    /// The number of leading blocks that the log does not contradict. Logs that agree at a
-    /// position agree before it, so a binary search suffices.
-    fn blocks(&mut self, scan: &Scan) -> usize {
-        let (mut low, mut high) =
-            (0, scan.blocks.partition_point(|(info, _)| info.mark.position <= self.limit));
-        let mut probe = high.saturating_sub(1);
-        while low < high {
-            if self.has(&scan.blocks[probe].0.mark) == Some(false) {
-                high = probe;
-            } else {
-                low = probe + 1;
-            }
-            probe = low.midpoint(high);
-        }
-        low
-    }
-
-    /// Whether outputs that end before the log's first segment may belong to a history that was
-    /// truncated. A store records each change of generation, so only a snapshot install skips one.
-    fn skips_generation(&self, mark: &Mark) -> io::Result<bool> {
-        let is_before_log = (Position(1)..=self.log_start).contains(&mark.position);
-        if !is_before_log || self.lineage_has(mark).is_some() {
-            return Ok(false);
-        }
-        let header = self.log.header(self.group, self.log_start)?;
-        Ok(header.is_some_and(|header| header.generation != mark.generation))
-    }
 }
 
 impl<D: Disk + Clone> OutputStore<D> {
@@ -189,12 +129,25 @@ impl<D: Disk + Clone> OutputStore<D> {
             (last, confirmation.contradicted) = (None, true);
             segments.clear();
         }
-        let end = last.as_ref().map_or(0, |scan| total(scan.spans.iter().map(|span| span.next)));
+        let mut end = last.as_ref().map_or(0, Scan::total);
         let mut kept = Vec::new();
+        // A fill is ahead if the segment after its hole was not durable yet, or has just been removed.
+        let mut ahead = None;
         let closed = &segments[..segments.len().saturating_sub(1)];
-        for &number in fills_among(&names).iter().chain(closed) {
+        for &number in closed.iter().chain(&fills_among(&names)) {
+            let mut segment = self.closed_segment(number)?;
+            if number >= FIRST_FILL
+                && segment.as_ref().is_some_and(|fill| fill.totals.end > end)
+                && let Some(scan) = confirmation.truncate_fill(number)?
+            {
+                segment = self.closed_segment(number)?;
+                if scan.total() > end {
+                    end = scan.total();
+                    ahead = Some(scan);
+                }
+            }
             // Later messages may be of a history that the log has discarded.
-            if let Some(segment) = self.closed_segment(number)?.filter(|of| of.totals.end <= end) {
+            if let Some(segment) = segment.filter(|of| of.totals.end <= end) {
                 kept.push(number);
                 self.store.lock().list(segment);
             }
@@ -203,6 +156,10 @@ impl<D: Disk + Clone> OutputStore<D> {
         remove_others(disk, &names, &kept, current)?;
         if let (Some(scan), Some(number)) = (last, current) {
             self.continue_segment(number, scan)?;
+        }
+        if let Some(scan) = ahead {
+            let last_numbers = scan.spans.iter().map(|span| span.next.saturating_sub(1));
+            self.skip_to(scan.names.iter().copied().zip(last_numbers), scan.mark());
         }
         self.load_purged(&names, end)?;
         let numbered = fills_among(&names).iter().max().map_or(0, |last| last + 1 - FIRST_FILL);

@@ -5,6 +5,7 @@ use std::io;
 use super::format::{
     BLOCK_HEADER_BYTES, Block, BlockInfo, FormatError, Run, RunAt, Span, block_length,
 };
+use super::holes::total;
 use super::{Mark, output_segment_name};
 use crate::{Disk, DurableFile};
 use quorate_base::frame::output::StreamName;
@@ -88,6 +89,11 @@ impl Scan {
     /// The size of the valid blocks.
     pub(super) fn bytes(&self) -> u64 {
         self.blocks.last().map_or(0, |(_, end)| *end)
+    }
+
+    /// The total at the end of the valid blocks.
+    pub(super) fn total(&self) -> u64 {
+        total(self.spans.iter().map(|span| span.next))
     }
 
     pub(super) fn mark(&self) -> Mark {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crossbeam_channel::{Sender, bounded, never};
 
 use super::checks::{ledger, reports_complete};
-use crate::host::machine::{Machine, Part, Process};
+use crate::host::machine::{Part, Process};
 use crate::world::World;
 use quorate_assembly::staleness::staleness;
 use quorate_base::frame::controls::Who;
@@ -15,7 +15,6 @@ use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_journal::output::OutputReader;
-use quorate_journal::segment::files::first_segment;
 use quorate_machine::service::identities::Registry;
 use quorate_replica::clients::identities::IdentityLink;
 use quorate_subscription::currency::{Currency, Lag};
@@ -44,14 +43,6 @@ pub(super) struct Server {
     currency: Currency,
     registry: Registry,
     last_change: Arc<AtomicU64>,
-}
-
-/// Whether the output files reach the start of the log. After a snapshot was installed on a full disk
-/// they do not yet, and a restart would then discard the messages that were fetched from peers.
-fn has_synced_output(machine: &Machine) -> bool {
-    let output = machine.process.as_ref().and_then(|process| process.output.as_ref());
-    let first = || first_segment(&machine.disk).ok().flatten().unwrap_or_default();
-    output.is_some_and(|output| output.store.floor().covers(first()))
 }
 
 /// The server's end of a connection.
@@ -101,7 +92,7 @@ impl Server {
     ) {
         let machine = &mut world.machines[node];
         let (now, life) = (machine.clock.local(world.now), machine.life);
-        let is_complete = reports_complete(machine) && has_synced_output(machine);
+        let is_complete = reports_complete(machine);
         server.take_if(|server| server.life != life);
         let Some(process) = &mut machine.process else { return };
         let server =

@@ -168,11 +168,75 @@ fn filling_ends_at_the_retention_of_either_node() {
 }
 
 #[test]
-fn fills_of_discarded_entries_are_removed_at_a_start() {
+fn fills_are_truncated_to_the_entries_that_a_start_applies() {
     let mut node = Node::with_hole(100..=500);
     node.fetch_from(&[Some(&Node::complete(b"entry"))]);
-    Rig::open(&node.rig.disk, settings(), Position(node.settled.0 / 2));
-    assert!(fills_among(&node.rig.disk.list().unwrap()).is_empty());
+    let limit = Position(node.settled.0 / 2);
+    let mark = Rig::open(&node.rig.disk, settings(), limit).store.mark();
+    assert!(mark.position <= limit);
+    let mut rig = Rig::open(&node.rig.disk, settings(), END);
+    assert_eq!(rig.store.mark(), mark, "the truncation is durable");
+    // Entry 300 has trade 200, and a block has at most 50 entries.
+    let last = rig.reader().next(TRADES) - 1;
+    assert!((166..=200).contains(&last), "{last}");
+    for number in last + 1..=400 {
+        rig.publish(TRADES, &message(number));
+    }
+    rig.settle();
+    assert_eq!(whole(&rig, 1), messages(1..=400));
+    assert_eq!(missing(&rig), 0);
+    assert_eq!(inspect(&rig.disk, |_, _, _| true).unwrap().damage, []);
+}
+
+/// A node that has filled `hole`, but whose writer has not stored a segment after it.
+fn filled_without_a_later_segment(hole: RangeInclusive<u64>) -> Node {
+    let mut node = Node::with_hole(hole);
+    node.fetch_from(&[Some(&Node::complete(b"entry"))]);
+    let disk = &node.rig.disk;
+    let newest = *segments_among(&disk.list().unwrap()).last().unwrap();
+    disk.remove(&output_segment_name(newest)).unwrap();
+    disk.sync_directory().unwrap();
+    node
+}
+
+#[test]
+fn fills_survive_a_restart_before_the_segment_after_their_hole_is_written() {
+    for hole in [1..=COUNT, 200..=COUNT] {
+        let mut node = filled_without_a_later_segment(hole);
+        node.rig = Rig::open(&node.rig.disk, settings(), END);
+        assert_eq!(node.rig.store.mark().position, node.settled);
+        node.rig.settle();
+        node.assert_complete();
+    }
+}
+
+#[test]
+fn fills_of_another_history_are_removed_at_a_start() {
+    let node = filled_without_a_later_segment(1..=COUNT);
+    let mut other = LogRig::started();
+    for _ in 0..COUNT {
+        other.append(b"other");
+    }
+    other.sync_all();
+    for name in node.rig.disk.list().unwrap().iter().filter(|it| it.starts_with(OUTPUT_FOLDER)) {
+        other.disk.put(name, &node.rig.disk.bytes(name).unwrap());
+    }
+    let rig = Rig::open(&other.disk, settings(), END);
+    assert_eq!(rig.reader().next(TRADES), 1);
+    assert!(fills_among(&rig.disk.list().unwrap()).is_empty());
+}
+
+#[test]
+fn backup_that_ends_within_a_fill_opens_with_its_messages() {
+    let mut node = Node::with_hole(1..=500);
+    node.fetch_from(&[Some(&Node::complete(b"entry"))]);
+    let to = MemoryDisk::new();
+    let limit = Position(node.settled.0 / 2);
+    copy::back_up_keeping(&node.rig.disk, &to, settings().group, limit, None, &mut |_| Ok(()))
+        .unwrap();
+    let read = whole(&Rig::open(&to, settings(), limit), 1);
+    assert!(read.len() >= 166, "{}", read.len());
+    assert_eq!(read, messages(1..=read.len() as u64));
 }
 
 /// A node with one segment, and a flipped bit that `place` chooses from a block's start and end.
