@@ -25,8 +25,6 @@ const TARGET_BYTES: u64 = MIB / 4;
 const BACKLOG_BYTES_MAX: u64 = TARGET_BYTES + MIB;
 /// A burst can exceed that bound before the limit is in force. After this time, such a backlog must not grow.
 const REACTION_NS: u64 = 400 * Nanos::MILLISECOND;
-/// Between two pauses the leader takes the commands of one duty cycle, so the backlog rises in steps.
-const BURST_BYTES: u64 = MIB / 4;
 const LOAD_NS: u64 = 3 * Nanos::SECOND;
 /// A measured speed lapses after a second, and a limit after another.
 const LAPSE_NS: u64 = 2500 * Nanos::MILLISECOND;
@@ -63,7 +61,7 @@ impl SlowReplay {
 
     fn is_bounded(&mut self, now: Nanos, backlog: u64) -> bool {
         if backlog > TARGET_BYTES && now.since(*self.overrun_at.get_or_insert(now)) < REACTION_NS {
-            self.allowed_bytes = self.allowed_bytes.max(backlog + BURST_BYTES);
+            self.allowed_bytes = self.allowed_bytes.max(backlog);
         }
         backlog <= self.allowed_bytes
     }

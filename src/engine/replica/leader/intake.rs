@@ -15,6 +15,12 @@ const CREDIT_NS: u64 = 5 * Nanos::MILLISECOND;
 /// Longest pause, ns, however large the last commands were.
 const PAUSE_NS_MAX: u64 = 100 * Nanos::MILLISECOND;
 
+/// A duty cycle takes no further command after this many bytes of log.
+const CYCLE_BYTES_MAX: u64 = 512 * 1024;
+/// Under a limit, a duty cycle takes what this time allows, ns. The longest pause can then pay for
+/// that, and for the last command.
+const CYCLE_NS: u64 = PAUSE_NS_MAX / 4;
+
 /// A token bucket over the growth of the log.
 #[derive(Debug)]
 pub(crate) struct Intake {
@@ -23,11 +29,13 @@ pub(crate) struct Intake {
     /// When that log is paid for at the limit.
     paid_at: Nanos,
     paused: bool,
+    /// How much this duty cycle may append.
+    cycle_bytes: u64,
 }
 
 impl Intake {
     pub(crate) const fn new(tail: Position) -> Self {
-        Self { charged: tail, paid_at: Nanos(0), paused: false }
+        Self { charged: tail, paid_at: Nanos(0), paused: false, cycle_bytes: CYCLE_BYTES_MAX }
     }
 
     /// When the current pause ends.
@@ -41,6 +49,7 @@ impl Intake {
         let charged = core::mem::replace(&mut self.charged, tail);
         if bytes_per_second == 0 {
             self.paused = false;
+            self.cycle_bytes = CYCLE_BYTES_MAX;
             return false;
         }
         self.pay(now, tail.since(charged), bytes_per_second)
@@ -48,6 +57,8 @@ impl Intake {
 
     #[cold]
     fn pay(&mut self, now: Nanos, bytes: u64, bytes_per_second: u64) -> bool {
+        let cycle_bytes = bytes_per_second.div_ceil(Nanos::SECOND / CYCLE_NS);
+        self.cycle_bytes = cycle_bytes.min(CYCLE_BYTES_MAX);
         let cost_ns = bytes.saturating_mul(Nanos::SECOND) / bytes_per_second;
         let from = self.paid_at.0.max(now.0.saturating_sub(CREDIT_NS));
         self.paid_at = Nanos(from.saturating_add(cost_ns)).min(now.plus(PAUSE_NS_MAX));
@@ -67,6 +78,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             words.intake_pauses.fetch_add(1, Relaxed);
         }
         leading.intake.paused
+    }
+}
+
+impl Work {
+    /// The bytes that this duty cycle may still append at `tail`. Its last command may exceed them.
+    #[inline]
+    pub(super) const fn cycle_room(&self, tail: Position) -> u64 {
+        let Self::Leader(leading) = self else { return 0 };
+        let Intake { charged, cycle_bytes, .. } = leading.intake;
+        cycle_bytes.saturating_sub(tail.since(charged))
     }
 }
 

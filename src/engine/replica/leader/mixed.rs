@@ -78,6 +78,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let may_begin = self.clients.pack_runs
             && self.state.feature_level() >= MIXED_RUNS_LEVEL
             && commands > 0
+            && self.work.cycle_room(self.log.tail().position) > 0
             && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
         may_begin.then(|| Allowance {
             commands,

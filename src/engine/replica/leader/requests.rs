@@ -27,15 +27,13 @@ use quorate_transport::channel::message::{AnswerKind, Request, RequestHeader, Re
 use quorate_transport::channel::table::ChannelIndex;
 use quorate_transport::stream::network::Network;
 
-/// A duty cycle starts no further burst after this many bursts, requests or bytes of log.
+/// A duty cycle starts no further burst after this many bursts or requests.
 pub(super) const BURSTS_MAX: usize = 256;
 const REQUESTS_MAX: usize = 4096;
-pub(super) const BYTES_MAX: u64 = 512 * 1024;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes requests from the ready channels in turn. Returns their number.
     pub(crate) fn take_requests(&mut self, now: Now) -> usize {
-        let start = self.log.tail().position;
         let mut requests = if self.as_leader.turns.is_active() { self.take_turns(now) } else { 0 };
         for _ in 0..BURSTS_MAX {
             let Some(channel) = self.clients.channels.next_ready() else { break };
@@ -45,7 +43,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 break;
             };
             requests += taken;
-            if requests >= REQUESTS_MAX || self.log.tail().position.since(start) >= BYTES_MAX {
+            if requests >= REQUESTS_MAX || self.work.cycle_room(self.log.tail().position) == 0 {
                 break;
             }
         }
@@ -242,6 +240,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let session = U64::new(self.clients.ingress[channel.0 as usize].session.0);
         let (start, longest) = (first.client_sequence.get(), self.settings.command_bytes_max);
         let (mut next, end, mut bytes) = (start, start + room, 0);
+        let bytes_max = self.work.cycle_room(self.log.tail().position);
         let time = self.cluster_time(now);
         let messages = self.clients.channels.messages(channel, &self.network.lent());
         let first_bytes = COMMAND_PREFIX_BYTES + payload_bytes(first);
@@ -270,7 +269,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     break;
                 }
                 (next, bytes) = (next + 1, bytes + span);
-                if next == end {
+                if next == end || bytes >= bytes_max {
                     break;
                 }
             }

@@ -4,7 +4,7 @@
 //! [`time_shares`](super::time_shares). Hellos, timers, results and the queries of other sessions need no turn.
 
 use super::admission::{Admission, CHEAP_NS, LogView, Mean};
-use super::requests::{BURSTS_MAX, BYTES_MAX, NotAppended};
+use super::requests::{BURSTS_MAX, NotAppended};
 use super::time_shares::{Payer, TimeShares};
 use crate::apply::batch::Step;
 use crate::core::{Core, Now, Work};
@@ -237,13 +237,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     pub(super) fn take_turns(&mut self, now: Now) -> usize {
         self.move_window(now);
-        let start = self.log.tail().position;
         let mut requests = 0;
         for _ in 0..BURSTS_MAX {
             let turns = &mut self.as_leader.turns;
             let tail = self.log.tail();
             if turns.work_ns(self.state.sequence(), tail.sequence) >= turns.window_ns
-                || tail.position.since(start) >= BYTES_MAX
+                || self.work.cycle_room(tail.position) == 0
             {
                 break;
             }

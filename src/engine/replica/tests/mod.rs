@@ -11,6 +11,7 @@ mod gateway_rig;
 mod gather;
 mod generations;
 mod in_place;
+mod intake;
 mod local_reads;
 mod losses;
 mod matching;
