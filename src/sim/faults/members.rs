@@ -84,9 +84,11 @@ pub(crate) fn configured(plan: &Plan) -> MemberList {
 impl World {
     /// The voters of the newest member list on any running node.
     pub(crate) fn voters(&self) -> Voters {
-        let cores =
-            self.machines.iter().filter_map(|machine| Some(&machine.process.as_ref()?.core));
-        let newest = cores.max_by_key(|core| core.list().sequence);
+        let processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+        // Nobody truncates the log of a removed leader, so it may keep a list that was never committed.
+        let newest =
+            processes.max_by_key(|it| (!it.controller.is_removed(), it.core.list().sequence));
+        let newest = newest.map(|process| &process.core);
         newest.map_or_else(|| Voters::planned(&self.plan), |core| Voters::of(&self.plan, core))
     }
 

@@ -201,6 +201,13 @@ impl World {
         let backed_another =
             election.backs_leader(local) && !election.leads() && !election.is_led_by(from);
         let address = self.plan.control_address(usize::from(from.0));
+        // The simulated configuration files have no DNS names.
+        if let Datagram::Election(envelope, _) = &datagram
+            && process.controller.follow_sender(local, address, envelope, |_| None)
+        {
+            process.update_addresses();
+            self.coverage.hit("moved-leader-followed", 1);
+        }
         let admission = process.controller.receive(local, address, &datagram);
         let (Admission::Admitted, Datagram::Election(envelope, _)) = (admission, datagram) else {
             self.trace.line(self.now, || format!("node {node}: {admission:?}: from node {from}"));

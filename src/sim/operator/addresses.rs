@@ -126,13 +126,8 @@ impl World {
         }
     }
 
-    /// Follows a leader that has moved. Ends the override as the runtime does, once the node has seen
-    /// every list of earlier terms.
+    /// Ends the override as the runtime does, once the node has seen every list of earlier terms.
     pub(super) fn follow_addresses(&mut self, node: usize) {
-        if self.process(node).controller.members_mut().take_has_moved() {
-            self.process(node).update_addresses();
-            self.coverage.hit("moved-leader-followed", 1);
-        }
         if self.operator.readdressed >> node & 1 == 0 {
             return;
         }

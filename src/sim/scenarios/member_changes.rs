@@ -9,9 +9,11 @@ use crate::features::Feature;
 use crate::host::machine::Part;
 use crate::world::Event;
 use crate::world::paths::Traffic;
+use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::frame::skip::Resolution;
+use quorate_base::link::ControlToCore;
 use quorate_base::types::{NodeId, Sequence};
 use quorate_control::controller::Input;
 use quorate_control::output::Record;
@@ -76,6 +78,30 @@ fn removed_node_that_was_away_learns_of_its_removal() -> Result<(), Violation> {
     assert!(!stage.process(2).controller.is_removed());
     stage.world.paths.heal();
     stage.until_so(|stage| stage.process(2).controller.is_removed())
+}
+
+#[test]
+fn removed_leader_learns_of_its_removal_although_it_has_logged_a_later_list()
+-> Result<(), Violation> {
+    let mut stage = Script::of(3).serving();
+    stage.world.plan.members_change = true;
+    stage.world.clients.iter_mut().for_each(|client| client.budget = 0);
+    stage.run(100)?;
+    stage.isolate(0);
+    for value in 0..40 {
+        let control = GroupControl::Takeover;
+        stage.order(0, ControlToCore::Set { control, value: value % 2, by: Who::default() });
+        stage.run(1)?;
+    }
+    stage.inject(Fault::Members, 1, PRIORITY_2);
+    let list = |stage: &Stage, node| stage.process(node).controller.members().sequence();
+    stage.until_so(|stage| list(stage, 0) > Sequence(0))?;
+    stage.until_so(|stage| stage.serves(1) || stage.serves(2))?;
+    stage.run(100)?;
+    stage.change(0, REMOVE)?;
+    assert!(list(&stage, 0) > list(&stage, 1), "{}", stage.world.describe());
+    stage.world.paths.heal();
+    stage.until_so(|stage| stage.process(0).controller.is_removed())
 }
 
 /// The founder ignores the others until it has been sent the skipped entries, which happens every 200 ms.

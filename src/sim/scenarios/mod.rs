@@ -4,6 +4,7 @@
 mod catch_up;
 mod checkers;
 mod clocks;
+mod cluster_stop;
 mod disks;
 mod durability_policy;
 mod elections;

@@ -41,7 +41,7 @@ fn setting_node_bind() {
     });
 }
 
-fn reload_settings(group: &mut Group) {
+pub(super) fn reload_settings(group: &mut Group) {
     for node in &mut group.nodes {
         node.settings = ConfigBuilder::new().file(&node.file).check().unwrap();
     }

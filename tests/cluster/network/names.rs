@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use crate::group::{Caller, Folder, Group, SMALL, STEADY, err, out, quorate, quorate_on};
+use crate::network::addresses::reload_settings;
 use crate::network::lab::{Lab, commit, in_lab};
 
 const MEMBERS: &str = "q0.test,9000\nq1.test,9000\nq2.test,9000";
@@ -187,6 +188,53 @@ fn a_member_added_by_name_keeps_it_through_snapshots_and_restarts() {
         assert!(group.told(0).contains("restored the snapshot"));
         assert_eq!(members(&group, 0)["members"][2]["address"], "10.77.0.33:9000");
     });
+}
+
+/// Moves a cluster from the addresses `old` to `new` on other IP addresses, and replaces a disk.
+fn assert_new_disk_joins_after_a_move(old: &'static str, new: &'static str) {
+    in_lab(3, move |lab| {
+        let dns = Dns::new(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 3)]);
+        let short_log = ["snapshot.interval_bytes=262144", "retention.size_bytes=524288"];
+        let mut group = lab.init(old, "echo", &[SMALL, &short_log].concat()).start_all();
+        commit(&mut group, 1, 100);
+        change(&group, &["priority", "0", "5"]);
+        let mut caller = group.client("load");
+        group.load(&mut caller, 600, 2000);
+        group.settle();
+        group.take_snapshots();
+        (0..3).for_each(|node| group.wait_for_event(node, "Q-1150"));
+        group.stop_all();
+
+        dns.set(&[("r0.test", 31), ("r1.test", 32), ("r2.test", 33)]);
+        let list = dns.0.write("new.csv", new);
+        for node in 0..3 {
+            move_host(lab, node, 31 + node as u8);
+            let moved = group.run(node.into(), "readdress", &["--members", list.to_str().unwrap()]);
+            assert!(moved.status.success(), "{}", err(&moved));
+        }
+        reload_settings(&mut group);
+        let mut group = group.start_all();
+        (0..3).for_each(|node| group.wait_for_text(node, "the new member addresses are committed"));
+
+        group.stop(2);
+        fs::remove_dir_all(group.data(2)).unwrap();
+        group.start_node(2);
+        commit(&mut group, 10, 100);
+        group.settle();
+        assert_eq!(members(&group, 2)["members"][1]["address"], "10.77.0.32:9000");
+    });
+}
+
+const NEW_NAMES: &str = "r0.test,9000\nr1.test,9000\nr2.test,9000";
+
+#[test]
+fn node_with_a_new_disk_joins_from_a_snapshot_with_old_names() {
+    assert_new_disk_joins_after_a_move(MEMBERS, NEW_NAMES);
+}
+
+#[test]
+fn node_with_a_new_disk_joins_from_a_snapshot_that_precedes_the_names() {
+    assert_new_disk_joins_after_a_move("10.77.0.1,9000\n10.77.0.2,9000\n10.77.0.3,9000", NEW_NAMES);
 }
 
 fn group_run_succeeds(folder: &std::path::Path, args: &[&str]) -> bool {

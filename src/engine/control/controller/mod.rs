@@ -419,7 +419,12 @@ impl Controller {
         }
         self.tick_forced_recovery(now);
         self.limit_intake(now);
-        self.report_room(now);
+        if self.levels.in_use() >= LEVEL_5
+            && let Some(report) = self.limits.take_report(now)
+        {
+            // Every member gets the report, so that a new leader has it already.
+            self.broadcast(&Datagram::Room(self.own, report));
+        }
         self.election.handle(now, election::Input::Tick);
         // After the election, which decides whether this node still leads.
         self.tick_sites(now);
@@ -435,11 +440,14 @@ impl Controller {
                 }
             }
         }
+        let leader_timeout_ns = self.election.leader_timeout_ns();
+        // The core may still follow, and owe the leader an acknowledgement, after the election has lost that leader.
+        let core_heard = Nanos(self.shared.words().leader_heard.load(Acquire));
         let around = Surroundings {
             tail: self.tail(),
             leads: self.election.leads(),
-            hears: self.election.hears(now),
-            leader_timeout_ns: self.election.leader_timeout_ns(),
+            hears: self.election.hears(now) || now.since(core_heard) < leader_timeout_ns,
+            leader_timeout_ns,
         };
         match self.cluster_stop.decide(now, around) {
             None => {}
@@ -491,15 +499,6 @@ impl Controller {
             && let Some(leader) = self.view.leader()
         {
             self.send(leader, &Datagram::IntakeLimit(self.own, limit));
-        }
-    }
-
-    /// Every member gets the report, so that a new leader has it already.
-    fn report_room(&mut self, now: Nanos) {
-        if self.levels.in_use() >= LEVEL_5
-            && let Some(report) = self.limits.take_report(now)
-        {
-            self.broadcast(&Datagram::Room(self.own, report));
         }
     }
 

@@ -9,7 +9,8 @@
 //!
 //! A message that passes the first check can already show that this node must leave its history.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
+use core::sync::atomic::Ordering::Relaxed;
 
 use super::Controller;
 use crate::datagram::{Datagram, Release, Sender};
@@ -138,6 +139,27 @@ impl Controller {
         Admission::Consumed
     }
 
+    /// Follows a leader that speaks from its configured address while the log has another. It must see
+    /// each authenticated message before [`Controller::receive`] does. `resolve` gives the last known
+    /// address of a DNS name. Returns whether the addresses in use have changed.
+    pub fn follow_sender(
+        &mut self,
+        now: Nanos,
+        from: SocketAddr,
+        envelope: &Envelope,
+        resolve: impl FnOnce(&str) -> Option<IpAddr>,
+    ) -> bool {
+        if self.addresses.listed(envelope.from).is_none_or(|listed| listed == from) {
+            return false;
+        }
+        let promised = self.election.promised();
+        let is_new_leader = matches!(envelope.message, Message::Lead { .. })
+            && envelope.leadership.generation == promised.generation
+            && envelope.leadership.term >= promised.term
+            && !self.election.hears(now);
+        self.members.see_member_at(envelope.from, from, is_new_leader, resolve)
+    }
+
     /// Whether this node knows that it is no longer a member.
     #[must_use]
     pub fn is_removed(&self) -> bool {
@@ -153,14 +175,6 @@ impl Controller {
         sender: &Sender,
     ) -> Admission {
         let node = envelope.from;
-        let promised = self.election.promised();
-        if matches!(envelope.message, Message::Lead { .. })
-            && envelope.leadership.generation == promised.generation
-            && envelope.leadership.term >= promised.term
-            && !self.election.hears(now)
-        {
-            self.members.see_leader_at(node, from);
-        }
         // Anyone can claim a node id, so only a datagram from its address says anything about the node.
         let is_genuine = self.addresses.accepts(&envelope, from)
             || (self.addresses.listed(node).is_none()
@@ -293,9 +307,17 @@ impl Controller {
 
     /// Believes a notice from this node's generation that refers to a newer list than its own.
     fn on_removal_notice(&mut self, envelope: &Envelope) {
-        if let Message::Gone { list } = envelope.message
-            && envelope.leadership.generation == self.election.promised().generation
-            && list > self.members.sequence()
+        let Message::Gone { list } = envelope.message else { return };
+        let promised = self.election.promised();
+        // A later term may have dropped an uncommitted list, whose sequence then says nothing. An
+        // observer's list may be the one that adds it again, which the sender has yet to receive.
+        let may_be_dropped = envelope.leadership.term > promised.term
+            && !self.members.is_committed(self.commit())
+            && self.members.list().votes(self.own);
+        let applied = Sequence(self.shared.words().applied_sequence.load(Relaxed));
+        let known = if may_be_dropped { applied } else { self.members.sequence() };
+        if envelope.leadership.generation == promised.generation
+            && list > known
             && !core::mem::replace(&mut self.addresses.removed, true)
         {
             self.outputs.report(Report::Removed { by: envelope.from });

@@ -10,7 +10,7 @@
 //! * A new list has an electable voter. Unless only sites change, a majority of its voters responds.
 //! * A designated primary's permission starts when its entry commits, and ends when a revoking entry is appended.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use std::collections::VecDeque;
 
 use crate::election::Member;
@@ -221,8 +221,6 @@ pub struct Changes {
     readdressed: Option<MemberList>,
     /// A leader that has spoken from its configured address, while this node's log has an older one.
     moved_leader: Option<NodeId>,
-    /// `moved_leader` has changed since the caller last asked.
-    has_moved: bool,
     /// The overriding addresses may be logged now.
     logs_addresses: bool,
     /// The last marked observer whose promotion was tried, and when to try the next.
@@ -253,7 +251,6 @@ impl Changes {
             host: None,
             readdressed: None,
             moved_leader: None,
-            has_moved: false,
             logs_addresses: false,
             rejoining: (None, Nanos(0)),
             adjusting: (Sequence(0), Nanos(0)),
@@ -295,9 +292,7 @@ impl Changes {
     pub fn adopt(&mut self, now: &ListInForce) {
         self.now = *now;
         self.granted &= self.list().lets_go_on(self.own);
-        self.moved_leader = self.moved_leader.filter(|node| {
-            control_address(self.list(), *node) != control_address(&self.configured, *node)
-        });
+        self.moved_leader = self.moved_leader.filter(|node| self.is_configured_elsewhere(*node));
     }
 
     /// Records that the log at start-up designates this node as primary.
@@ -462,29 +457,43 @@ impl Changes {
         let list = self.list();
         let moved = self.moved_leader.and_then(|node| self.configured.find(node));
         let moved = moved.and_then(|member| MemberList::of([*member]));
+        let moved = moved.map(|moved| moved.with_hosts(|node| self.configured.host(node)));
         self.readdressed.or(moved).map_or(*list, |other| list.with_addresses_of(&other))
     }
 
-    /// Notes that `node` announces itself as leader from `from`, while this node hears no leader.
+    /// Notes that `node` speaks from `from`, which is not the address in use. `is_new_leader` says that
+    /// it leads while this node hears no leader, and `resolve` looks up a DNS name of the configuration.
+    /// Returns whether [`Changes::addressed`] has changed.
     ///
     /// A node with a new disk gets old member lists first, from a snapshot or from the start of the log.
     /// If the leader has moved since, only its configured address leads to the newer lists.
-    pub(crate) fn see_leader_at(&mut self, node: NodeId, from: SocketAddr) {
-        let Some(logged) = control_address(self.list(), node) else { return };
-        // The address of a DNS name is not in the list.
-        let is_outdated = logged != from && !logged.ip().is_unspecified();
-        let before = self.moved_leader;
-        if is_outdated && control_address(&self.configured, node) == Some(from) {
-            self.moved_leader = Some(node);
-        } else if logged == from {
-            self.moved_leader = before.filter(|moved| *moved != node);
+    pub(crate) fn see_member_at(
+        &mut self,
+        node: NodeId,
+        from: SocketAddr,
+        is_new_leader: bool,
+        resolve: impl FnOnce(&str) -> Option<IpAddr>,
+    ) -> bool {
+        let was_moved = self.moved_leader == Some(node);
+        if !(was_moved || is_new_leader) || !self.is_configured_elsewhere(node) {
+            return false;
         }
-        self.has_moved |= self.moved_leader != before;
+        let Some(mut configured) = control_address(&self.configured, node) else { return false };
+        if let Some(ip) = self.configured.host(node).and_then(resolve) {
+            configured.set_ip(ip);
+        }
+        let is_moved = configured == from;
+        if is_moved != was_moved {
+            self.moved_leader = is_moved.then_some(node);
+        }
+        is_moved != was_moved
     }
 
-    /// Whether [`Changes::addressed`] has changed without a new list, since the last call.
-    pub const fn take_has_moved(&mut self) -> bool {
-        core::mem::replace(&mut self.has_moved, false)
+    /// Whether the configuration and the log differ in the address or the DNS name of `node`.
+    fn is_configured_elsewhere(&self, node: NodeId) -> bool {
+        let logged = self.list();
+        control_address(logged, node) != control_address(&self.configured, node)
+            || logged.host(node) != self.configured.host(node)
     }
 
     /// Advances time. `leads` says whether this node is the leader.

@@ -89,6 +89,13 @@ impl ControlThread {
                 return false;
             }
         };
+        if let Datagram::Election(envelope, _) = &datagram {
+            let resolve = |host: &str| addresses.look_up_configured(now, envelope.from, host, from);
+            if self.controller.follow_sender(now, from, envelope, resolve) {
+                self.update_addresses(now);
+            }
+        }
+        let addresses = &mut self.cluster.members.addresses;
         let is_misplaced = matches!(datagram, Datagram::Election(..))
             && !addresses.hear(now, datagram.sender(), from, &mut self.events);
         let admission = if is_misplaced {

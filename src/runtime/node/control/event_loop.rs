@@ -302,7 +302,7 @@ impl ControlThread {
     }
 
     /// Passes the members' current addresses to the core, the controller and the catch-up transport.
-    fn update_addresses(&mut self, now: Nanos) {
+    pub(super) fn update_addresses(&mut self, now: Nanos) {
         for message in self.cluster.members.addresses.update(self.controller.members()) {
             self.core.send(message);
         }

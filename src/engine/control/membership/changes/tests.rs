@@ -274,3 +274,25 @@ fn deposed_leader_says_that_its_proposed_change_may_still_commit() {
     changes.tick(NOW, false);
     assert_eq!(changes.fate().1, ChangeProgress::Refused(ChangeRefusal::Deposed));
 }
+
+#[test]
+fn configured_name_replaces_the_logged_address_only_while_the_leader_speaks_from_it() {
+    let node = NodeId(1);
+    let logged = *leader().list();
+    let unnamed = SocketAddr::from(([0, 0, 0, 0], 2));
+    let named =
+        logged.map(|it| if it.node() == node { it.at(unnamed, unnamed, unnamed) } else { *it });
+    let configured = named.with_hosts(|it| (it == node).then_some("new.example"));
+    let in_force = ListInForce { list: logged, ..ListInForce::default() };
+    let mut changes = Changes::new(NodeId(0), configured, in_force);
+    let from = SocketAddr::from(([10, 0, 1, 1], 2));
+    let resolve = |_: &str| Some(from.ip());
+    assert!(!changes.see_member_at(node, from, false, resolve), "it does not lead");
+    assert!(!changes.see_member_at(node, from, true, |_| None), "the lookup has not ended");
+    assert_eq!(changes.addressed(), logged);
+    assert!(changes.see_member_at(node, from, true, resolve));
+    assert_eq!(changes.addressed(), configured);
+    let elsewhere = SocketAddr::from(([10, 0, 2, 1], 2));
+    assert!(changes.see_member_at(node, elsewhere, false, resolve));
+    assert_eq!(changes.addressed(), logged);
+}

@@ -87,6 +87,8 @@ struct Contact {
 #[derive(Debug)]
 pub(crate) struct AddressBook {
     names: Names,
+    /// The configured name of a leader that is not where the log has it.
+    configured_name: Names,
     /// The address that this node has chosen among those of its name.
     own_ip: IpAddr,
     data_dir: PathBuf,
@@ -186,6 +188,7 @@ impl AddressBook {
         }
         Self {
             names: Names::new(settings.family(), Some(wake)),
+            configured_name: Names::new(settings.family(), None),
             own_ip: settings.own().control.ip(),
             data_dir,
             readdressing,
@@ -239,6 +242,21 @@ impl AddressBook {
             }
         }
         !changes.is_empty()
+    }
+
+    /// The last known address of `host`, the configured name of a member that has sent from `from`.
+    /// A lookup runs in the background, and the member's next message finds its result.
+    pub(crate) fn look_up_configured(
+        &mut self,
+        now: Nanos,
+        node: NodeId,
+        host: &str,
+        from: SocketAddr,
+    ) -> Option<IpAddr> {
+        self.configured_name.set_hosts([(node, host)].into_iter());
+        self.configured_name.heard(now, node, from.ip());
+        self.configured_name.poll(now);
+        self.configured_name.answer(node)
     }
 
     /// The address of a member's control socket. Its IP is unspecified while unresolved.

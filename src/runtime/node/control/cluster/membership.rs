@@ -67,7 +67,6 @@ impl Membership {
     ) -> bool {
         let (own, leader) = (controller.members().own(), controller.view().leader());
         let mut has_moved = self.addresses.resolve(now, own, events);
-        has_moved |= controller.members_mut().take_has_moved();
         if self.addresses.is_readdressing() && self.has_all_lists(own, words, core) {
             let names_supported = controller.member_below(NAMES_LEVEL).is_none();
             let changes = controller.members_mut();
