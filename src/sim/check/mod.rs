@@ -177,6 +177,8 @@ pub const CHECKERS: &[&str] = &[
     "snapshot_rot",
     "backup",
     "restore",
+    "log_copy",
+    "fix_operation",
     "sole_voter",
     "site_edit",
     "replacement",

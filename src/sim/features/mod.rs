@@ -110,6 +110,8 @@ features! {
     Publishing = row("publishing", 25),
     /// The service has a schema, which leaders record in several entries.
     Schema = row("schema", 20),
+    /// The service has FIX sessions, which the operator kills and resumes.
+    FixSessions = row("fix-sessions", 25),
     /// Leaders report their slow entries, and what those waited for.
     SlowReports = row("slow-reports", 20),
 

@@ -21,6 +21,7 @@ use crate::faults::identities::identity_link;
 use crate::faults::members::configured;
 use crate::features::Feature;
 use crate::operator::dns::Resolver;
+use crate::operator::fix_sessions::FixCopy;
 use crate::operator::keys::RotationHandler;
 use crate::operator::tie_breakers::REBOOT_NS;
 use crate::workload::ledger::Ledger;
@@ -191,6 +192,8 @@ pub(crate) struct Process {
     pub(crate) witness: Witness,
     /// `None` in runs without a key rotation.
     pub(crate) rotation: Option<RotationHandler>,
+    /// `None` in runs without FIX sessions.
+    pub(crate) fix: Option<FixCopy>,
     /// `None` in runs without a schema.
     pub(crate) schema: Option<SchemaWatch>,
     /// `None` in runs without reports of slow entries.
@@ -604,6 +607,7 @@ impl Machine {
         let own = NodeId(self.node as u16);
         let skipped = Arc::new(Mutex::new(state.skipped_mut().clone()));
         let pause = pause.map(|pause| (pause, record(pause.entry)));
+        let (fix, fix_link) = FixCopy::new(&mut state).unzip();
         let replayed =
             ReplayedState { state, applied: Applied(replayed.at.before.position), pause };
         let (disk, hot, markers) = (self.disk.clone(), self.tier.clone(), self.files.0.levels());
@@ -632,7 +636,7 @@ impl Machine {
             output: tap,
             recorder: checkpoints,
             identities,
-            fix: None,
+            fix: fix_link,
         };
         let started_at = self.clock.choice_time(boot_time);
         let settings = NodeSettings { started_at, ..self.settings(plan, seed) };
@@ -662,6 +666,7 @@ impl Machine {
             names: name_channels,
             ask_version_at: Nanos(0),
             recorder,
+            fix,
             schema: plan.uses(Feature::Schema).then(|| SchemaWatch::new(core.watch_schema())),
             slow_reports: plan.uses(Feature::SlowReports).then(Box::default),
             locations: core.state().locations().clone(),

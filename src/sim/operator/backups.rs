@@ -1,16 +1,17 @@
 //! The operator takes backups during the faults. Afterwards the operator restores the last one on a
-//! spare host, with the later log from the nodes' data directories: to an entry, to a time or to the
-//! end, and sometimes as a new cluster.
+//! spare host, with the later log from the nodes' data directories or an edge's copy: to an entry, to a
+//! time or to the end, and sometimes as a new cluster.
 //!
 //! # Invariants
 //!
 //! * `backup`: a node with a good disk can be backed up at any time.
 //! * `restore`: the restored directory recovers, and its state is the one that the cluster had at the point.
-//! * `restore`: no point that the backup covers is refused.
+//! * `restore`: no point that the backup or the copy covers is refused.
 
 use std::io;
 use std::sync::Arc;
 
+use super::log_copy::EdgeCopy;
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::features::Feature;
@@ -89,6 +90,7 @@ impl World {
     }
 
     pub(super) fn restore_on_spare_host(&mut self, _waited_ns: u64) -> Result<bool, Violation> {
+        let copy = self.operator.log_copy.take();
         let Some((backup, manifest)) = self.operator.backups.last.take() else { return Ok(true) };
         let random = &mut self.operator.random;
         let points = &self.operator.backups.points;
@@ -101,9 +103,11 @@ impl World {
         spare.build = self.machines.iter().map(|machine| machine.build).max().unwrap_or(1);
         spare.has_room = true;
         self.trace.line(self.now, || format!("restore to {target:?} as {}", spare.group));
-        if let Some(kept) = self.restore_to(&spare, (&backup, &manifest), target)? {
+        if let Some(kept) = self.restore_to(&spare, (&backup, &manifest), copy.as_ref(), target)? {
             self.check_restored(&mut spare, kept)?;
             self.coverage.hit("restored-on-spare", 1);
+            let is_from_copy = copy.is_some() && kept > manifest.end.sequence;
+            self.coverage.hit("restored-from-copy", is_from_copy.into());
         }
         Ok(true)
     }
@@ -113,6 +117,7 @@ impl World {
         &self,
         spare: &Machine,
         (backup, manifest): (&MemoryDisk, &Manifest),
+        copy: Option<&EdgeCopy>,
         target: Option<Target>,
     ) -> Result<Option<Sequence>, Violation> {
         let restoring = Restoring {
@@ -127,11 +132,15 @@ impl World {
         };
         let source = |it: &Machine| Source { name: it.node.to_string(), disk: it.disk.clone() };
         let members = self.machines.iter().filter(|machine| self.belongs(machine.node));
-        let sources: Vec<_> = members.map(source).collect();
+        let sources: Vec<_> = match copy {
+            Some(copy) => vec![Source { name: "edge".to_owned(), disk: copy.disk.clone() }],
+            None => members.map(source).collect(),
+        };
+        let end = copy.map_or(end, |copy| end.max(copy.reach(manifest.end.position)));
         let mut plan = match (Plan::make(backup, &sources, target, restoring), target) {
             (Ok(plan), _) => plan,
             (Err(PlanError::TooLate { .. }), Target::Entry(entry)) if entry <= end => {
-                return Err(failure(format!("the backup has entry {entry}, but it is refused")));
+                return Err(failure(format!("the files have entry {entry}, but it is refused")));
             }
             // Retention deletes what no archive has kept, and the files record commits with a delay.
             (Err(PlanError::TooLate { .. }), _) => return Ok(None),

@@ -11,8 +11,10 @@ mod discards;
 mod disks;
 pub(crate) mod dns;
 mod first_site;
+pub(crate) mod fix_sessions;
 mod held_names;
 pub(crate) mod keys;
+mod log_copy;
 mod narrow_link;
 mod replacement;
 mod settings;
@@ -36,7 +38,7 @@ use quorate_control::sites::edit::SiteEdit;
 use quorate_replica::RoleState;
 
 /// The features that have chores.
-const DUTIES: [Feature; 12] = [
+const DUTIES: [Feature; 13] = [
     Feature::Failback,
     Feature::BadDisks,
     Feature::TieBreakers,
@@ -49,6 +51,7 @@ const DUTIES: [Feature; 12] = [
     Feature::FirstSite,
     Feature::NewAddresses,
     Feature::Schema,
+    Feature::FixSessions,
 ];
 
 /// Gets the time for which it has waited, ns. Returns whether it is done.
@@ -63,6 +66,7 @@ const AFTER_THE_FAULTS: &[Chore] = &[
     World::await_tie_breaker,
     World::await_steady_cluster,
     World::await_schema,
+    World::kill_fix_session,
     World::await_pruned_history,
     World::await_good_snapshots,
     World::restore_on_spare_host,
@@ -110,11 +114,14 @@ pub(crate) struct Operator {
     /// Bit mask of the nodes whose configured addresses override the logged ones.
     readdressed: u32,
     backups: backups::Backups,
+    log_copy: Option<log_copy::EdgeCopy>,
+    fix_at: Nanos,
     sole_voter: Option<accepted_loss::Before>,
 }
 
 impl Operator {
     pub(crate) fn new(plan: &Plan) -> Self {
+        let has_log_copy = plan.uses(Feature::Backups) && plan.chance("log-copy", 50);
         Self {
             random: plan.random("operator"),
             chores: &[],
@@ -133,6 +140,8 @@ impl Operator {
             down: 0,
             readdressed: 0,
             backups: backups::Backups::default(),
+            log_copy: has_log_copy.then(log_copy::EdgeCopy::new),
+            fix_at: Nanos(0),
             sole_voter: None,
         }
     }
@@ -158,6 +167,8 @@ impl World {
         self.watch_schema(node)?;
         self.request_snapshot(node)?;
         self.take_backup(node)?;
+        self.copy_log(node)?;
+        self.operate_fix_sessions(node);
         self.watch_always_follower(node)?;
         self.rotate_keys(node)
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::campaigns::skipping::Poison;
 use crate::features::Feature;
+use crate::workload::counterparties::Counterparties;
 use crate::workload::requests::Question;
 use crate::workload::schema::Schema;
 use crate::world::plan::Plan;
@@ -17,6 +18,7 @@ use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::limits::LANE_PIECE_BYTES;
 use quorate_base::types::{Nanos, Timestamp};
+use quorate_machine::service::fix_acceptor::FixAcceptor;
 use quorate_machine::service::hash::Fingerprint;
 use quorate_machine::service::image::{read_start, read_words, write_start, write_words};
 use quorate_machine::service::{Context, Rejection, Reply, Service, TextForm};
@@ -53,6 +55,7 @@ pub(crate) struct Ledger {
     /// The bytes that a snapshot has after the state, in place of a larger one.
     ballast_bytes: usize,
     schema: Option<&'static Schema>,
+    counterparties: Option<Counterparties>,
     /// Mixed into the state hash. A nonzero value simulates divergence.
     twist: Arc<AtomicU64>,
     /// The newest version that this build runs, and the one in force. Version 2 hashes commands
@@ -83,6 +86,7 @@ impl Ledger {
             padding_bytes,
             ballast_bytes: pieces * LANE_PIECE_BYTES as usize,
             schema: plan.uses(Feature::Schema).then(|| Schema::of_build(build)),
+            counterparties: plan.uses(Feature::FixSessions).then(Counterparties::default),
             twist,
             build,
             in_force: build,
@@ -93,6 +97,10 @@ impl Ledger {
     /// The same ledger in a build that has a defect.
     pub(crate) fn poisoned(self, poison: &Arc<Poison>) -> Self {
         Self { poison: Arc::clone(poison), ..self }
+    }
+
+    pub(crate) const fn counterparties(&self) -> Option<&Counterparties> {
+        self.counterparties.as_ref()
     }
 
     pub(crate) const fn met_poison(&self) -> Option<EntryId> {
@@ -200,6 +208,9 @@ impl Service for Ledger {
     fn text_form(&self) -> Option<&dyn TextForm> {
         self.schema.map(|schema| schema as &dyn TextForm)
     }
+    fn as_fix_acceptor(&mut self) -> Option<&mut dyn FixAcceptor> {
+        self.counterparties.as_mut().map(|it| it as &mut dyn FixAcceptor)
+    }
     fn set_version(&mut self, version: u32) {
         self.in_force = version;
     }
@@ -283,6 +294,7 @@ impl Service for Ledger {
         }
         write_words(writer, &[self.fired, self.pending.len() as u64])?;
         self.pending.iter().try_for_each(|(id, due)| write_words(writer, &[*id, due.0]))?;
+        self.counterparties.iter().try_for_each(|it| it.write(writer))?;
         writer.write_all(&vec![self.hash as u8; self.ballast_bytes])
     }
     fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
@@ -303,6 +315,7 @@ impl Service for Ledger {
             let [id, due] = read_words(reader)?;
             pending.insert(id, Timestamp(due));
         }
+        self.counterparties.iter_mut().try_for_each(|it| it.read(reader))?;
         let mut ballast = vec![0; self.ballast_bytes];
         reader.read_exact(&mut ballast)?;
         let before = core::mem::take(self);
@@ -311,7 +324,8 @@ impl Service for Ledger {
         Ok(())
     }
     fn state_hash(&self) -> u64 {
-        Fingerprint::new(self.hash ^ self.inherited ^ self.twist.load(Relaxed))
+        let fix_calls = self.counterparties.as_ref().map_or(0, |it| it.calls);
+        Fingerprint::new(self.hash ^ fix_calls ^ self.inherited ^ self.twist.load(Relaxed))
             .word(self.entries.len() as u64)
             .finish()
     }

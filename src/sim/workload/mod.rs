@@ -1,6 +1,7 @@
 //! What the simulated cluster serves: the service, its clients and its readers.
 
 pub(super) mod client;
+pub(super) mod counterparties;
 mod deadlines;
 pub mod guest;
 pub(super) mod ledger;

@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use super::guest::unpadded;
 use super::ledger::Ledger;
 use crate::world::plan::Plan;
+use quorate_machine::service::fix_acceptor::FixAcceptor;
 use quorate_machine::service::{
     Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
 };
@@ -45,6 +46,9 @@ impl Deref for SimService {
 impl Service for SimService {
     fn name(&self) -> &'static str {
         self.active().name()
+    }
+    fn as_fix_acceptor(&mut self) -> Option<&mut dyn FixAcceptor> {
+        self.ledger.as_fix_acceptor()
     }
     fn version(&self) -> u32 {
         self.active().version()

@@ -95,6 +95,8 @@ pub const STATES: &[&str] = &[
     "snapshot-request-answered",
     "snapshot-rots",
     "restored-on-spare",
+    "restored-from-copy",
+    "fix-killed",
     "site-renamed",
     "first-site",
     "host-replaced",

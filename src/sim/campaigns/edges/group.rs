@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::links::{Direction, Item};
+use super::modules::Host;
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
 use crate::host::clock::Clock;
@@ -147,6 +148,7 @@ impl EdgeWorld {
     /// Crashes and restarts a node, without notifying its edges.
     fn restart(&mut self, node: usize) {
         self.nodes[node] = Node::new(self.nodes[node].clock);
+        self.supervised.crash(|host| host.node == Some(node));
         let those = self.links.iter().filter(|(_, link)| link.node == node);
         let those: Vec<LinkId> = those.map(|(id, _)| *id).collect();
         for id in those {
@@ -219,6 +221,7 @@ impl EdgeWorld {
                 self.close(id, Direction::ToGroup, false);
             }
             Item::Code(index) => self.node_receives_code(number, id, index),
+            Item::Task(index) => self.node_receives_task(id, index),
             Item::Welcome(_) => {}
         }
         self.follow_node(number);
@@ -271,7 +274,12 @@ impl EdgeWorld {
                     let modules = self.nodes[number].modules.entry(place).or_default();
                     modules.order += 1;
                     let order = modules.order;
-                    self.schedule(at, Event::NodeDrives(number, place, order, token));
+                    if self.supervised.is_used() {
+                        let hurry = token.is_none() && !self.nodes[number].masters.leads();
+                        self.drive_modules(Host { site: place, node: Some(number) }, token, hurry);
+                    } else {
+                        self.schedule(at, Event::NodeDrives(number, place, order, token));
+                    }
                 }
                 LocationsOutput::AskGuards(place, epoch, silence_ns) => {
                     for guard in 0..self.sites[place].guards.len() {

@@ -24,6 +24,8 @@ pub(super) enum Item {
     Word(HandoffMessage),
     /// The message about code with this index.
     Code(usize),
+    /// The request or the answer of a task, with this index.
+    Task(usize),
     /// The other end is closed.
     End,
 }

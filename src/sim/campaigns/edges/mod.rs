@@ -11,11 +11,12 @@
 //! * Once both sides are connected and agree, only the owner acts.
 //! * Each location has one active owner within `HEALED_NS` of the end of the faults.
 //!
-//! `checks.rs` and `releases.rs` have the full list.
+//! `checks.rs`, `modules.rs`, `releases.rs` and `tasks.rs` have the full list.
 
 mod checks;
 mod group;
 mod links;
+mod modules;
 mod nemesis;
 mod plan;
 mod releases;
@@ -23,6 +24,7 @@ mod releases;
 #[cfg(feature = "slow-tests")]
 mod scenarios;
 mod sites;
+mod tasks;
 mod world;
 
 pub use nemesis::{EDGE_FAULTS, EDGE_STATES};

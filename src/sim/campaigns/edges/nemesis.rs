@@ -39,6 +39,9 @@ pub const EDGE_STATES: &[&str] = &[
     "guard-spoke",
     "reload-caught-up",
     "window-withheld",
+    "module-edited",
+    "module-killed",
+    "task-answered",
 ];
 
 /// A fault or operator action. The first `usize` is the index of the location.

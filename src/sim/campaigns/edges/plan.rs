@@ -1,6 +1,7 @@
 //! The parameters of an edge simulation run.
 
 use quorate_base::prng::Prng;
+use quorate_machine::service::hash::Fingerprint;
 
 /// A planted bug or broken assumption, which proves that the checkers detect it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,10 +89,20 @@ impl EdgePlan {
     }
 
     /// Whether a phase with releases follows. A flaw of the handoff must be found without it.
-    pub(super) const fn has_releases(&self) -> bool {
+    pub(super) fn has_releases(&self) -> bool {
         matches!(self.flaw, None | Some(EdgeFlaw::MissesReload | EdgeFlaw::AssumesCode))
             && self.faults_s > 0
-            && self.seed.is_multiple_of(4)
+            && self.below("releases", 4) == 0
+    }
+
+    /// Whether supervisors run the modules. The planted flaws need the simpler ones.
+    pub(super) fn has_supervisors(&self) -> bool {
+        self.flaw.is_none() && self.faults_s > 0 && self.below("supervisors", 2) == 0
+    }
+
+    /// A number that depends only on the seed and `name`.
+    pub(super) fn below(&self, name: &str, bound: u64) -> u64 {
+        Prng::new(Fingerprint::new(self.seed).bytes(name.as_bytes()).finish()).below(bound)
     }
 
     /// A plan with one location, one guard and no random faults.

@@ -2,6 +2,7 @@
 
 use super::group::Modules;
 use super::links::{Direction, Item};
+use super::modules::Host;
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
 use crate::host::clock::Clock;
@@ -145,6 +146,7 @@ impl EdgeWorld {
         if let Some(link) = edge.link {
             self.close(link, Direction::ToEdge, !power);
         }
+        self.supervised.crash(|host| host == Host { site, node: None });
         self.trace.line(self.now, || format!("edge {site} dies"));
     }
 
@@ -225,6 +227,9 @@ impl EdgeWorld {
             Item::Welcome(_) => self.close(id, Direction::ToEdge, true),
             Item::Word(word) if edge.link == Some(id) => edge.agent.hear(local, word),
             Item::Code(index) if edge.link == Some(id) => self.edge_receives_code(site, index),
+            Item::Task(index) if edge.link == Some(id) => {
+                self.edge_receives_task(site, life, id, index);
+            }
             Item::End if edge.link == Some(id) => {
                 edge.link = None;
                 edge.agent.closed(local, random);
@@ -308,7 +313,12 @@ impl EdgeWorld {
                     edge.modules.order += 1;
                     let order = edge.modules.order;
                     let at = now.plus(self.random.below(300 * Nanos::MILLISECOND));
-                    self.schedule(at, Event::EdgeDrives(site, life, order, token));
+                    if self.supervised.is_used() {
+                        let hurry = token.is_none() && !edge.agent.is_linked();
+                        self.drive_modules(Host { site, node: None }, token, hurry);
+                    } else {
+                        self.schedule(at, Event::EdgeDrives(site, life, order, token));
+                    }
                 }
                 AgentOutput::Decided(_) => {}
                 AgentOutput::Differs => {

@@ -7,10 +7,12 @@ use zerocopy::FromZeros;
 use super::checks::ACTS_NS;
 use super::group::{Node, id_of};
 use super::links::{Direction, Item, Link};
+use super::modules::Supervised;
 use super::nemesis::Fault;
 use super::plan::{EdgeFlaw, EdgePlan};
 use super::releases::Releases;
 use super::sites::Place;
+use super::tasks::Tasks;
 use crate::host::clock::Clock;
 use crate::world::trace::Trace;
 use crate::world::{Outcome, Pace};
@@ -62,6 +64,10 @@ pub(super) enum Event {
     Act,
     /// Advances the releases of code.
     Releases,
+    /// Advances the supervised modules.
+    Modules,
+    /// Advances the operator's tasks.
+    Tasks,
     /// Draws a random fault.
     Drawn,
     Fault(Fault),
@@ -89,6 +95,8 @@ pub(super) struct EdgeWorld {
     /// The number of connections opened so far.
     pub(super) linked: u64,
     pub(super) releases: Releases,
+    pub(super) supervised: Supervised,
+    pub(super) tasks: Tasks,
     pub(super) calm: bool,
     pub(super) violation: Option<Violation>,
     pub(super) trace: Trace,
@@ -117,6 +125,7 @@ impl EdgeWorld {
     /// Draws faults until the plan ends them, and checks the result `healed_ns` later.
     fn run_phase(&mut self, healed_ns: u64) {
         let calm_at = Nanos(self.plan.faults_s * Nanos::SECOND);
+        let healed_ns = healed_ns + self.stopping_ns();
         self.schedule(self.now, Event::Drawn);
         self.schedule(calm_at, Event::Calm);
         self.schedule(calm_at.plus(healed_ns), Event::End);
@@ -150,6 +159,8 @@ impl EdgeWorld {
             links: BTreeMap::new(),
             linked: 0,
             releases: Releases::default(),
+            supervised: Supervised::default(),
+            tasks: Tasks::default(),
             calm: plan.faults_s == 0,
             violation: None,
             trace: Trace::new(text),
@@ -160,6 +171,10 @@ impl EdgeWorld {
         };
         for site in 0..plan.locations {
             world.create(site);
+        }
+        if plan.has_supervisors() {
+            world.begin_modules();
+            world.schedule(Nanos(0), Event::Tasks);
         }
         world.open();
         (0..plan.locations).for_each(|site| world.start_edge(site));
@@ -248,9 +263,12 @@ impl EdgeWorld {
             Event::Fault(fault) => self.strike(fault),
             Event::Calm => self.calm_down(),
             Event::Releases => self.step_releases(),
+            Event::Modules => self.step_modules(),
+            Event::Tasks => self.step_tasks(),
             Event::End => {
                 self.check_healed();
                 self.check_code();
+                self.check_modules();
             }
         }
     }
