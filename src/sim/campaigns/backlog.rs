@@ -38,8 +38,9 @@ pub(crate) struct SlowReplay {
     pub(crate) goal: Position,
     paid_at: Nanos,
     hangs: bool,
-    /// When the backlog first passed its target.
+    /// When the backlog first passed its target under this leader.
     overrun_at: Option<Nanos>,
+    leader: Option<usize>,
     allowed_bytes: u64,
 }
 
@@ -59,7 +60,11 @@ impl SlowReplay {
         to == self.goal
     }
 
-    fn is_bounded(&mut self, now: Nanos, backlog: u64) -> bool {
+    fn is_bounded(&mut self, now: Nanos, backlog: u64, leader: Option<usize>) -> bool {
+        // A new leader learns of the limit only when the node repeats it.
+        if core::mem::replace(&mut self.leader, leader) != leader {
+            self.overrun_at = None;
+        }
         if backlog > TARGET_BYTES && now.since(*self.overrun_at.get_or_insert(now)) < REACTION_NS {
             self.allowed_bytes = self.allowed_bytes.max(backlog);
         }
@@ -103,6 +108,7 @@ impl World {
             paid_at: local,
             hangs: false,
             overrun_at: None,
+            leader: None,
             allowed_bytes: BACKLOG_BYTES_MAX,
         });
         (self.plan.loss, self.plan.corrupt, self.plan.detour) = (0, 0, (0, 1));
@@ -124,9 +130,10 @@ impl World {
         };
         let backlog = slow.policy.backlog(slow.progress.replayed, end);
         let now = self.now;
+        let leader = self.leader();
         let worker = self.process(node).worker.as_mut();
         let slow = worker.and_then(|it| it.slow.as_mut()).expect("it was just found");
-        if passed_ns < LOAD_NS && !slow.is_bounded(now, backlog) {
+        if passed_ns < LOAD_NS && !slow.is_bounded(now, backlog, leader) {
             let text = format!("the snapshots of node {node} are {backlog} bytes behind");
             return Err(Violation::new("backlog", text));
         }

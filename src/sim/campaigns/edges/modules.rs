@@ -4,8 +4,9 @@
 //!
 //! # Invariants
 //!
-//! * `module_order`: a module starts only with a token, after the earlier stages, and never beside its
-//!   previous process. A host reports that all have stopped only when none runs.
+//! * `module_order`: a module starts only with a token, once the earlier stages are up or have failed,
+//!   and never beside its previous process.
+//! * `module_order`: a host reports that all have stopped only when none runs.
 //! * `modules_up`: after the faults, the owner runs the current revision of every module, and no other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +34,10 @@ pub(super) struct Host {
 
 struct Process {
     revision: u64,
+    /// When it reports that it is ready, unless it has done so.
     ready_at: Nanos,
+    /// From when it counts as up without that, on its host's clock.
+    up_at: Nanos,
     exits_at: Nanos,
     is_well: bool,
 }
@@ -46,8 +50,8 @@ struct Runner {
     /// The modules that the supervisor was last given.
     jobs: Vec<Job>,
     processes: BTreeMap<RecordId, Process>,
-    /// The modules that have been started at some time.
-    tried: BTreeSet<RecordId>,
+    /// The modules of which a process has ended at some time.
+    ended: BTreeSet<RecordId>,
 }
 
 /// The modules of all locations.
@@ -94,12 +98,15 @@ impl Runner {
     }
 
     /// The revision with which a module starts, if it may start now.
-    fn startable(&self, id: RecordId) -> Option<u64> {
+    fn startable(&self, local: Nanos, id: RecordId) -> Option<u64> {
         let job = self.jobs.iter().find(|job| job.id == id)?;
         let mut earlier = self.jobs.iter().filter(|other| other.stage < job.stage);
-        let may_start = self.token.is_some()
-            && !self.processes.contains_key(&id)
-            && earlier.all(|other| self.tried.contains(&other.id));
+        let is_up = |process: &Process| process.ready_at == NEVER || local >= process.up_at;
+        let is_settled = |other: &Job| {
+            self.ended.contains(&other.id) || self.processes.get(&other.id).is_some_and(is_up)
+        };
+        let may_start =
+            self.token.is_some() && !self.processes.contains_key(&id) && earlier.all(is_settled);
         may_start.then_some(job.revision)
     }
 
@@ -204,6 +211,7 @@ impl EdgeWorld {
             process.is_well = self.calm || (process.is_well && fate != Some(0));
             if self.now >= process.exits_at || fate == Some(1) {
                 runner.processes.remove(&id);
+                runner.ended.insert(id);
                 runner.supervisor.ended(local, &id);
             } else if self.now >= process.ready_at {
                 process.ready_at = NEVER;
@@ -233,13 +241,14 @@ impl EdgeWorld {
             match output {
                 SupervisorOutput::Token(token) => runner.supervisor.admitted(local, token),
                 SupervisorOutput::Start(id) => {
-                    let Some(revision) = runner.startable(id) else {
+                    let Some(revision) = runner.startable(local, id) else {
                         return self.broken("module_order", format!("{host:?} starts {id:?}"));
                     };
                     let ready_at = self.now.plus(self.random.below(2 * Nanos::SECOND));
-                    let process = Process { revision, ready_at, exits_at: NEVER, is_well: true };
+                    let up_at = local.plus(Nanos::SECOND);
+                    let process =
+                        Process { revision, ready_at, up_at, exits_at: NEVER, is_well: true };
                     runner.processes.insert(id, process);
-                    runner.tried.insert(id);
                     runner.supervisor.began(local, &id, terms);
                 }
                 SupervisorOutput::Stop(id) => {
