@@ -1,7 +1,7 @@
 //! Orders of the exchange example. Eight bids rest, and then eight offers each trade with one of them.
 
 use quorate::fix::{Dictionary, Input};
-use quorate::frame::levels::LEVEL_6;
+use quorate::frame::levels::{LEVEL_5, LEVEL_6};
 use quorate::frame::{FrameHeader, Kind};
 use quorate::limits::FRAME_HEADER_BYTES;
 use quorate::service::Service;
@@ -29,7 +29,7 @@ impl Market {
     fn open() -> Self {
         let state = State::new(Exchange::default(), StateLimits::default());
         let mut market = Self { state, trader: SessionId(0), published: 0 };
-        market.apply(&entries::bootstrap(Exchange::default().version()), false);
+        market.apply(&entries::bootstrap(Exchange::default().version(), LEVEL_5), false);
         market.apply(&entries::raise_level(LEVEL_6, Generation::from_u64(0)), false);
         market.state.record_schema_in_place();
         market.log_in(1, OPERATOR);

@@ -1,6 +1,6 @@
 //! The usual typed command: it decodes with `serde`, reads and writes a `Map`, and publishes.
 
-use quorate::frame::levels::LEVEL_6;
+use quorate::frame::levels::{LEVEL_5, LEVEL_6};
 use quorate::frame::{FrameHeader, Kind};
 use quorate::limits::FRAME_HEADER_BYTES;
 use quorate::session::{Answer, Outcome, State, StateLimits};
@@ -60,7 +60,7 @@ pub(crate) fn pay(times: u64) {
     let mut bank = Bank::default();
     bank.balances.extend((0..ACCOUNTS).map(|account| (account, 1_000_000)));
     let mut state = State::new(bank, StateLimits::default());
-    append(&mut state, &entries::bootstrap(1));
+    append(&mut state, &entries::bootstrap(1, LEVEL_5));
     append(&mut state, &entries::raise_level(LEVEL_6, Generation::from_u64(0)));
     state.record_schema_in_place();
     let Outcome::SessionOpened { id, .. } = append(&mut state, &entries::open(1, None)) else {

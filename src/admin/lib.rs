@@ -12,7 +12,6 @@
 pub mod authorization;
 #[doc(hidden)]
 pub mod calls;
-pub mod catch_up_rate;
 pub mod channel;
 pub mod client;
 mod counted;
@@ -23,6 +22,7 @@ pub mod forks;
 pub mod forward;
 pub mod group;
 pub mod health_socket;
+pub mod log_ranges;
 #[doc(hidden)]
 pub mod members;
 #[cfg(feature = "main")]

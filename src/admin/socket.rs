@@ -1,6 +1,6 @@
 //! The admin socket: a Unix socket in the data directory, one request line in, one JSON line out.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,14 @@ use serde_json::Value;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use quorate_io::disk::links;
+use quorate_io::net::eviction::{self, Candidate};
 use quorate_io::net::peer::Peer;
 
 /// The most connections that are open at once.
 const CONNECTIONS_MAX: usize = 16;
+/// Callers that connect together are then served before they can be evicted, and a flood of them
+/// cannot hold up the control thread.
+const ACCEPTS_PER_TURN: usize = 4;
 /// Longest request line, bytes.
 pub(super) const REQUEST_BYTES_MAX: usize = 4096;
 /// First token of connections; lower ones belong to the control thread.
@@ -27,8 +31,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct AdminSocket {
     listener: UnixListener,
+    token: Token,
     path: PathBuf,
-    connections: HashMap<usize, Connection>,
+    /// Tokens rise, so the first is the oldest.
+    connections: BTreeMap<usize, Connection>,
     next_token: usize,
 }
 
@@ -54,20 +60,26 @@ impl AdminSocket {
         registry.register(&mut listener, token, Interest::READABLE)?;
         Ok(Self {
             listener,
+            token,
             path: path.into(),
-            connections: HashMap::new(),
+            connections: BTreeMap::new(),
             next_token: FIRST_TOKEN,
         })
     }
 
-    /// Takes new connections.
+    /// Takes some new connections. If more may be waiting, the next poll reports the listener again.
     pub fn accept(&mut self, registry: &Registry) {
-        while let Ok((mut stream, _)) = self.listener.accept() {
+        for _ in 0..ACCEPTS_PER_TURN {
+            let Ok((mut stream, _)) = self.listener.accept() else { return };
+            let candidates = self.connections.iter().map(|(&key, it)| Candidate {
+                key,
+                source: it.peer.user,
+                is_idle: false,
+            });
             if self.connections.len() >= CONNECTIONS_MAX
-                && let Some(oldest) = self.connections.keys().min().copied()
+                && let Some(victim) = eviction::victim(candidates)
             {
-                // Idle connections must not lock out a new caller.
-                self.connections.remove(&oldest);
+                self.connections.remove(&victim.key);
             }
             let token = self.next_token;
             self.next_token += 1;
@@ -79,6 +91,8 @@ impl AdminSocket {
                 self.connections.insert(token, connection);
             }
         }
+        // If this fails, the next connection raises the event.
+        let _ = registry.reregister(&mut self.listener, self.token, Interest::READABLE);
     }
 
     /// Serves a connection that has become readable or writable. `answer` is called for each complete line.
@@ -182,6 +196,37 @@ pub(super) fn ask_value_within(path: &Path, request: &str, limit: Duration) -> i
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn crowd_of_callers_is_answered_beside_idle_connections() {
+        let folder = quorate_io::disk::test_directory::TestDirectory::new("admin-crowd");
+        let path = folder.path().join("admin.sock");
+        let mut poll = mio::Poll::new().unwrap();
+        let mut socket = AdminSocket::open(&path, false, poll.registry(), Token(0)).unwrap();
+        let connect = |_| std::os::unix::net::UnixStream::connect(&path).unwrap();
+        let _idle: Vec<_> = (0..CONNECTIONS_MAX).map(connect).collect();
+        let mut callers: Vec<_> = (0..3 * CONNECTIONS_MAX).map(connect).collect();
+        for caller in &mut callers {
+            caller.write_all(b"status\n").unwrap();
+        }
+        let mut events = mio::Events::with_capacity(64);
+        loop {
+            poll.poll(&mut events, Some(Duration::ZERO)).unwrap();
+            if events.is_empty() {
+                break;
+            }
+            for event in &events {
+                match event.token() {
+                    Token(0) => socket.accept(poll.registry()),
+                    token => socket.ready(token, |_, _| "{}".to_owned()),
+                }
+            }
+        }
+        for caller in callers {
+            caller.set_nonblocking(true).unwrap();
+            assert_eq!(read_answer(caller).unwrap(), "{}\n");
+        }
+    }
 
     #[test]
     fn a_signal_does_not_cost_the_answer() {

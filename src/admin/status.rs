@@ -474,6 +474,8 @@ objects! {
         allocation_error: Option<String>,
         /// The last `probe-disk` request that was answered.
         probed: u64,
+        /// The node's `disk.full_bytes`.
+        full_bytes: Option<u64>,
     }
 
     /// The output server. All but `connected` and `stalled` are totals since the node started.

@@ -87,6 +87,21 @@ impl Dialects {
     }
 }
 
+/// Fails if a gateway would not start with the dictionaries of `config`, or would refuse one of its
+/// counterparties a Logon with this `BeginString` and `DefaultApplVerID`.
+pub fn check_dictionaries(
+    config: &GatewayConfig,
+    begin_string: &str,
+    application_id: Option<&str>,
+) -> Result<(), GatewayError> {
+    let dialects = Dialects::new(config)?;
+    config.counterparties.iter().try_for_each(|party| {
+        let found =
+            dialects.select(party, begin_string.as_bytes(), application_id.map(str::as_bytes));
+        found.map(drop).map_err(|why| GatewayError::new("dictionary", why))
+    })
+}
+
 type OwnDictionaries = (Vec<Arc<Dictionary>>, Option<Arc<Dictionary>>);
 
 const NO_TRANSPORT: &str = r#"expected a file that starts with <fix type="FIXT">"#;

@@ -54,6 +54,8 @@ mod watch;
 use std::time::{Duration, SystemTime};
 
 pub use config::{Counterparty, GatewayConfig};
+#[doc(hidden)]
+pub use dialects::check_dictionaries;
 pub use gateway::Gateway;
 pub use quorate_machine::fix::file::GatewayError;
 pub use reload::GatewayHandle;

@@ -1,11 +1,11 @@
 //! Serves a gateway's counters to Prometheus, and its health to a load balancer.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::server::conn::http1;
@@ -14,18 +14,39 @@ use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, yield_now};
 use tokio::time::{sleep, timeout};
 
 use super::report::{Counter, Counters};
 use super::shared::Shared;
 use super::{TICK, wall_time};
+use quorate_io::net::eviction::{self, Candidate};
 use quorate_monitoring::http::exposition::Page;
 
-/// One more connection ends the oldest.
+/// One more connection evicts another.
 const CONNECTIONS_MAX: usize = 16;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const HEAD_BYTES_MAX: usize = 16 * 1024;
+
+struct Open {
+    address: IpAddr,
+    since: Instant,
+    task: JoinHandle<()>,
+}
+
+fn make_room(open: &mut Vec<Open>) {
+    open.retain(|it| !it.task.is_finished());
+    let candidates = open.iter().enumerate().map(|(key, it)| Candidate {
+        key,
+        source: it.address,
+        is_idle: it.since.elapsed() >= eviction::STALLED,
+    });
+    if open.len() >= CONNECTIONS_MAX
+        && let Some(victim) = eviction::victim(candidates)
+    {
+        open.remove(victim.key).task.abort();
+    }
+}
 
 pub(super) struct Server(TcpListener, Runtime);
 
@@ -40,11 +61,11 @@ impl Server {
     }
 
     pub(super) fn run(self, shared: &Arc<Shared>, stop: &AtomicBool) {
-        let mut open = VecDeque::<JoinHandle<_>>::new();
+        let mut open = Vec::new();
         self.1.block_on(async {
             while !stop.load(Relaxed) {
                 let Ok(accepted) = timeout(TICK, self.0.accept()).await else { continue };
-                let Ok((stream, _)) = accepted else {
+                let Ok((stream, peer)) = accepted else {
                     sleep(TICK).await; // the process may be out of file descriptors
                     continue;
                 };
@@ -55,9 +76,11 @@ impl Server {
                 let mut builder = http1::Builder::new();
                 builder.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
                 let connection = builder.serve_connection(TokioIo::new(stream), service);
-                open.retain(|task| !task.is_finished());
-                open.push_front(tokio::spawn(timeout(REQUEST_TIMEOUT, connection)));
-                open.drain(open.len().min(CONNECTIONS_MAX)..).for_each(|task| task.abort());
+                make_room(&mut open);
+                let task = tokio::spawn(async { drop(timeout(REQUEST_TIMEOUT, connection).await) });
+                open.push(Open { address: peer.ip(), since: Instant::now(), task });
+                // Clients that connect together are then answered before they can be evicted.
+                yield_now().await;
             }
         });
     }

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use mio::Token;
 
+use quorate_io::net::eviction::{self, Candidate};
+
 /// The places beyond one for each counterparty.
 const SPARE_PLACES: usize = 256;
 /// For the TLS handshake and the whole Logon together.
@@ -34,12 +36,10 @@ impl<T> WaitingList<T> {
         if self.places.len() < SPARE_PLACES + counterparties {
             return None;
         }
-        let mut counts = BTreeMap::<_, usize>::new();
-        for place in self.places.values() {
-            *counts.entry(place.address).or_default() += 1;
-        }
-        let (&token, _) = self.places.iter().rev().max_by_key(|(_, it)| counts[&it.address])?;
-        self.remove(token)
+        // Silence shows nothing here, because many engines send their Logon from a timer.
+        let places = self.places.iter();
+        let all = places.map(|(&key, it)| Candidate { key, source: it.address, is_idle: false });
+        self.remove(eviction::victim(all)?.key)
     }
 
     pub(super) fn add(&mut self, token: Token, address: IpAddr, connection: T, since: Instant) {

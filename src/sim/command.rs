@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::campaigns::typed::{TYPED_STATES, TypedPlan};
 use crate::features::{Feature, Overrides, reason_against};
 use crate::seed_campaigns::CAMPAIGNS;
 use crate::{
@@ -70,6 +71,11 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["edges", "short", "story", "nodes", "faults", "streams"])]
     #[arg(conflicts_with_all = ["lose_quorum", "odd_network", "host_faults", "upgrade", "sites"])]
     histories: bool,
+    /// Run a typed service in place of the ledger, and compare it with a model after every entry.
+    #[arg(long, conflicts_with_all = ["edges", "short", "story", "nodes", "faults", "streams"])]
+    #[arg(conflicts_with_all = ["lose_quorum", "odd_network", "host_faults", "upgrade", "sites"])]
+    #[arg(conflicts_with_all = ["histories", "limits", "with", "without"])]
+    typed: bool,
     /// Inject only these kinds of faults (comma-separated names).
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<Fault>,
@@ -123,6 +129,7 @@ fn story(name: &str) -> Result<Story, String> {
 enum Simulation {
     Group(Box<Plan>),
     Edges(EdgePlan),
+    Typed(TypedPlan),
 }
 
 impl Simulation {
@@ -130,6 +137,7 @@ impl Simulation {
         match self {
             Self::Group(plan) => plan.seed,
             Self::Edges(plan) => plan.seed,
+            Self::Typed(plan) => plan.seed,
         }
     }
 
@@ -137,6 +145,7 @@ impl Simulation {
         match self {
             Self::Group(plan) => run(plan, text),
             Self::Edges(plan) => run_edges(plan, text),
+            Self::Typed(plan) => plan.run(text),
         }
     }
 
@@ -144,6 +153,7 @@ impl Simulation {
         match self {
             Self::Group(plan) => Self::Group(Box::new(Plan { mutant: None, ..*plan })),
             Self::Edges(plan) => Self::Edges(EdgePlan { flaw: None, ..plan }),
+            Self::Typed(plan) => Self::Typed(TypedPlan { mutant: None, ..plan }),
         }
     }
 }
@@ -153,6 +163,10 @@ impl Args {
         if self.edges {
             let flaw = self.mutant.as_deref().and_then(EdgeFlaw::named);
             return Simulation::Edges(EdgePlan { flaw, ..EdgePlan::draw(seed) });
+        }
+        let mutant = self.mutant.as_deref().and_then(Mutant::named);
+        if self.typed || mutant.is_some_and(TypedPlan::shows) {
+            return Simulation::Typed(TypedPlan { seed, mutant });
         }
         Simulation::Group(Box::new(self.overrides().plan(seed)))
     }
@@ -221,7 +235,9 @@ impl Args {
         ];
         let values = values.iter().filter(|(_, value)| !value.is_empty());
         let flags: Vec<_> = values.map(|(flag, value)| format!(" --{flag} {value}")).collect();
-        flags.concat() + if self.edges { " --edges" } else { "" }
+        let edges = if self.edges { " --edges" } else { "" };
+        let typed = if self.typed { " --typed" } else { "" };
+        flags.concat() + edges + typed
     }
 }
 
@@ -436,6 +452,7 @@ fn trace(simulation: &Simulation) -> u8 {
     match simulation {
         Simulation::Group(plan) => println!("{plan:#?}"),
         Simulation::Edges(plan) => println!("{plan:#?}"),
+        Simulation::Typed(plan) => println!("{plan:#?}"),
     }
     let outcome = catch_unwind(AssertUnwindSafe(|| simulation.run(true))).unwrap_or_else(|panic| {
         for line in crate::world::trace::take_abandoned_lines() {
@@ -467,6 +484,9 @@ impl Totals {
 fn wanted(args: &Args) -> Vec<&'static str> {
     if args.edges {
         return [EDGE_FAULTS, EDGE_STATES].concat();
+    }
+    if args.typed {
+        return TYPED_STATES.to_vec();
     }
     if args.sites {
         return SITE_STATES.to_vec();

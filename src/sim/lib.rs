@@ -19,6 +19,7 @@
 //! | `campaigns` | Runs with a subject of their own, and the operations that end a run |
 //! | `operator` | The operator's duties, such as a key rotation, each with its checkers |
 //! | `check` | The checkers |
+//! | `waits` | The table of waits |
 //!
 //! # Invariants
 //!
@@ -55,6 +56,9 @@ mod seed_campaigns;
 #[cfg(test)]
 #[cfg(feature = "slow-tests")]
 mod tests;
+#[cfg(test)]
+#[cfg(feature = "slow-tests")]
+mod waits;
 pub mod workload;
 mod world;
 

@@ -98,10 +98,18 @@ static RELEASE_0_1_6: Release = Release {
     program: OnceLock::new(),
 };
 
+static RELEASE_0_1_7: Release = Release {
+    commit: "4e8f9c9e",
+    version: "0.1.7",
+    variables: &["QUORATE_PROGRAMS_4E8F9C9E"],
+    feature_level: 9,
+    program: OnceLock::new(),
+};
+
 /// `.ci/run` runs the tests that have `last_release` in their names.
 fn last_release() -> &'static Release {
-    assert_eq!(releases::commits().next_back(), Some(RELEASE_0_1_6.commit));
-    &RELEASE_0_1_6
+    assert_eq!(releases::commits().next_back(), Some(RELEASE_0_1_7.commit));
+    &RELEASE_0_1_7
 }
 
 struct Release {
@@ -619,6 +627,11 @@ fn cluster_of_0876a41c_upgrades_and_goes_back_under_load() {
 }
 
 #[test]
+fn cluster_of_5247e530_upgrades_and_goes_back_under_load() {
+    upgrade(&RELEASE_0_1_6, &[]);
+}
+
+#[test]
 fn cluster_of_the_last_release_upgrades_and_goes_back_under_load() {
     upgrade(last_release(), &[]);
 }
@@ -670,6 +683,11 @@ fn release_801528a2_reads_the_backups_and_generated_files_of_an_upgraded_cluster
 #[test]
 fn release_0876a41c_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
     assert_reads_backups_and_generated_files(&RELEASE_0_1_5);
+}
+
+#[test]
+fn release_5247e530_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
+    assert_reads_backups_and_generated_files(&RELEASE_0_1_6);
 }
 
 #[test]
@@ -787,6 +805,28 @@ fn older_edge_is_reported_only_by_a_leader_that_packs() {
     });
     site.start_edge(release.quorate());
     site.group.wait_for_event(0, "Q-1381");
+}
+
+#[test]
+fn counts_of_modules_pass_between_the_last_release_and_this_build() {
+    let release = last_release();
+    let mut site = Location::of(release.found(1, "echo", &[]));
+    site.start_node(0, release.quorate());
+    wait_for_level(&mut site.group, release.feature_level);
+    site.create_london();
+    // The count must be the edge's, and not that of a leader which has taken the modules over.
+    site.done("edit london --failover false");
+    site.start_edge(quorate());
+    site.done("module create lamp --system room --driver absent");
+    site.until("show london --json", r#""failing":1"#);
+
+    site.kill_edge();
+    site.group.stop(0);
+    site.start_node(0, quorate());
+    site.wait_for_leader();
+    site.start_edge(release.quorate());
+    site.done("module create screen --system room --driver absent");
+    site.until("show london --json", r#""failing":2"#);
 }
 
 #[test]

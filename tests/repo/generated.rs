@@ -220,6 +220,7 @@ fn with_constants(row: &str, value: impl Fn(&str) -> u64) -> String {
             "KiB" => 1 << 10,
             "MiB" => 1 << 20,
             "s" => SECOND_NS,
+            "ms" => SECOND_NS / 1000,
             _ => 1,
         };
         assert_eq!(value(name) % scale, 0, "{name} is not a whole number of {unit}");
@@ -254,6 +255,8 @@ fn evaluate(source: &str, expression: &str) -> u64 {
         evaluate(source, left) * evaluate(source, right)
     } else if let Some(seconds) = expression.strip_prefix("Duration::from_secs(") {
         evaluate(source, seconds.trim_end_matches(')')) * SECOND_NS
+    } else if let Some(millis) = expression.strip_prefix("Duration::from_millis(") {
+        evaluate(source, millis.trim_end_matches(')')) * (SECOND_NS / 1000)
     } else if let Some((_, rest)) = source.split_once(&format!("const {expression}: ")) {
         evaluate(source, rest.split(['=', ';']).nth(1).unwrap())
     } else if expression == "Nanos::SECOND" {

@@ -1,16 +1,20 @@
-//! Five types are too large to read as a whole, so they must not grow. New behaviour goes into a type
+//! Six types are too large to read as a whole, so they must not grow. New behaviour goes into a type
 //! that owns its fields.
 
 use super::source::sources;
 
 /// Each type, the folder of its `impl` blocks, and its number of methods. Only ever lower a number.
-const LARGE_TYPES: [(&str, &str, usize); 5] = [
+const LARGE_TYPES: [(&str, &str, usize); 6] = [
     ("Core", "src/engine/replica", 358),
     ("Election", "src/engine/control/election", 191),
     ("Turn", "src/engine/machine/fix", 140),
     ("Controller", "src/engine/control/controller", 98),
     ("State", "src/engine/machine/session", 120),
+    ("World", "src/sim", 196),
 ];
+
+/// The edge simulator has a `World` of its own.
+const NAMESAKE_FOLDER: &str = "src/sim/campaigns/edges/";
 
 /// Counts the functions of the type's inherent `impl` blocks, in formatted code.
 fn methods(code: &str, name: &str) -> usize {
@@ -40,7 +44,8 @@ fn only_the_types_own_methods_are_counted() {
 fn large_types_do_not_grow() {
     let counted = LARGE_TYPES.map(|(name, folder, _)| {
         let files = sources(&[folder]);
-        (name, folder, files.iter().map(|file| methods(&file.code_without_tests(), name)).sum())
+        let files = files.iter().filter(|file| !file.path.starts_with(NAMESAKE_FOLDER));
+        (name, folder, files.map(|file| methods(&file.code_without_tests(), name)).sum())
     });
     assert_eq!(counted, LARGE_TYPES, "lower a number that has fallen, and move new methods out");
 }

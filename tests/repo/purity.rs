@@ -22,6 +22,7 @@ const HOST: &[&str] = &[
     "src/monitoring/",
     "src/runtime/",
     "src/sim/command.rs",
+    "src/sim/waits/table.rs",
     "src/testing/",
 ];
 

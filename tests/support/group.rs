@@ -102,6 +102,15 @@ pub(crate) fn quorate_on(host: &str) -> Command {
     launcher::command_in(host, env!("CARGO_BIN_EXE_quorate"))
 }
 
+/// Connects from another loopback address than the usual one.
+pub(crate) fn connect_from_elsewhere(to: std::net::SocketAddr) -> std::net::TcpStream {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    socket.bind(&std::net::SocketAddr::from(([127, 0, 0, 9], 0)).into()).unwrap();
+    socket.connect(&to.into()).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.into()
+}
+
 pub(crate) fn out(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }

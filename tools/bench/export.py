@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Compares the rows a second of `quorate-export` with those of COPY, in alternating rounds.
+"""Compares the rows a second of `quorate-export` with those of COPY, or of its export to Kafka, in alternating rounds.
 
 It starts three nodes of the `payments` example and a PostgreSQL server. Run it with a Python that has the
-package `quorate[postgres]`. docs/internals/measuring.md explains the figures.
+package `quorate[postgres]`, and for --kafka `quorate[kafka]` too. docs/internals/measuring.md explains the figures.
 """
 
 import argparse
@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients/bench"))
@@ -37,48 +38,91 @@ def load(cluster: Cluster, rows: int) -> None:
                 pending.result()
 
 
-def export(cluster: Cluster, server: Postgres, schema: str, *flags: str) -> float:
-    """Returns the seconds from the start of the process to its exit."""
-    command = [sys.executable, "-m", "quorate.export", f"--client={cluster.client_file}", f"--database={server.url}"]
+def run(cluster: Cluster, *flags: str) -> float:
+    """Returns the seconds from the start of the exporter's process to its exit."""
+    command = [sys.executable, "-m", "quorate.export", f"--client={cluster.client_file}", "--no-follow", *flags]
     began = time.perf_counter()
-    done = subprocess.run([*command, f"--schema={schema}", "--no-follow", *flags], capture_output=True, text=True)
+    done = subprocess.run(command, capture_output=True, text=True)
     if done.returncode != 0:
         sys.exit(done.stderr)
     return time.perf_counter() - began
 
 
-def measure(cluster: Cluster, server: Postgres, rows: int, rounds: int) -> None:
+def export(cluster: Cluster, server: Postgres, schema: str, *flags: str) -> float:
+    return run(cluster, f"--database={server.url}", f"--schema={schema}", *flags)
+
+
+def drop(server: Postgres, schema: str) -> int:
+    """Returns how many rows the schema had."""
+    with server.connect() as database:
+        name = sql.Identifier(schema)
+        count = database.execute(sql.SQL("SELECT count(*) FROM {}.messages").format(name)).fetchall()[0][0]
+        database.execute(sql.SQL("DROP SCHEMA {} CASCADE").format(name))
+        database.execute("CHECKPOINT")
+    return int(count)
+
+
+def compare(sides: dict[str, Callable[[], tuple[float, int]]], rows: int, rounds: int) -> None:
+    """Each of the two sides returns its seconds, and the rows that it has written."""
+    first, second = sides
+    ratios = []
+    print(f"round  {first + ' rows/s':>17}  {second + ' rows/s':>17}  ratio")
+    for number in range(1, rounds + 1):
+        rates = {}
+        for side in (first, second) if number % 2 == 1 else (second, first):
+            seconds, found = sides[side]()
+            if found != rows:
+                sys.exit(f"{side} wrote {found} rows instead of {rows}")
+            rates[side] = rows / seconds
+        ratios.append(rates[first] / rates[second])
+        print(f"{number:5}  {rates[first]:17,.0f}  {rates[second]:17,.0f}  {ratios[-1]:5.2f}", flush=True)
+    print(f"median ratio {statistics.median(ratios):.2f}, from {min(ratios):.2f} to {max(ratios):.2f}")
+
+
+def to_postgres(cluster: Cluster, server: Postgres) -> tuple[float, int]:
+    return export(cluster, server, "timed"), drop(server, "timed")
+
+
+def measure_copy(cluster: Cluster, server: Postgres, rows: int, rounds: int) -> None:
     export(cluster, server, "sample")
     with server.connect() as database:
         with database.cursor().copy(f"COPY sample.messages ({COLUMNS}) TO STDOUT") as output:
             text = b"".join(output)
 
-        def copy() -> float:
+        def copy() -> tuple[float, int]:
             database.execute("CREATE SCHEMA timed; CREATE TABLE timed.messages (LIKE sample.messages INCLUDING ALL)")
             began = time.perf_counter()
             with database.cursor().copy(f"COPY timed.messages ({COLUMNS}) FROM STDIN") as target:
                 target.write(text)
-            return time.perf_counter() - began
+            return time.perf_counter() - began, drop(server, "timed")
 
-        def drop(schema: str) -> None:
-            database.execute(sql.SQL("DROP SCHEMA {} CASCADE").format(sql.Identifier(schema)))
-            database.execute("CHECKPOINT")
-
-        sides, ratios = {"exporter": lambda: export(cluster, server, "timed"), "COPY": copy}, []
         overhead = export(cluster, server, "empty", "--start=new")
-        drop("empty")
+        drop(server, "empty")
         print(f"{rows} rows a round; the exporter's times include about {overhead:.2f} s for its start and exit")
-        print("round  exporter rows/s  COPY rows/s  ratio")
-        for number in range(1, rounds + 1):
-            rates = {}
-            for side in sorted(sides, reverse=number % 2 == 1):
-                rates[side] = rows / sides[side]()
-                if (found := database.execute("SELECT count(*) FROM timed.messages").fetchall()[0][0]) != rows:
-                    sys.exit(f"{side} wrote {found} rows instead of {rows}")
-                drop("timed")
-            ratios.append(rates["exporter"] / rates["COPY"])
-            print(f"{number:5}  {rates['exporter']:15,.0f}  {rates['COPY']:11,.0f}  {ratios[-1]:5.2f}", flush=True)
-        print(f"median ratio {statistics.median(ratios):.2f}, from {min(ratios):.2f} to {max(ratios):.2f}")
+        compare({"exporter": lambda: to_postgres(cluster, server), "COPY": copy}, rows, rounds)
+
+
+def measure_kafka(cluster: Cluster, server: Postgres, rows: int, rounds: int) -> None:
+    # The comparison with COPY does not need confluent-kafka.
+    from broker import Broker
+
+    with tempfile.TemporaryDirectory() as directory, Broker(Path(directory)) as broker:
+        admin = broker.admin()
+
+        def to_kafka(*flags: str) -> tuple[float, int]:
+            topic = f"timed-{time.monotonic_ns()}"
+            seconds = run(cluster, f"--kafka={broker.address}", f"--topic={topic}", *flags)
+            count = sum(1 for _ in broker.records(topic))
+            admin.delete_topics([topic])[topic].result()
+            return seconds, count
+
+        # The JVM compiles the broker during a round that does not count.
+        to_kafka()
+        print(
+            f"{rows} rows a round; the exporter's start and exit add about {to_kafka('--start=new')[0]:.2f} s for Kafka, "
+            f"and {export(cluster, server, 'empty', '--start=new'):.2f} s for PostgreSQL"
+        )
+        compare({"Kafka": to_kafka, "PostgreSQL": lambda: to_postgres(cluster, server)}, rows, rounds)
 
 
 def main() -> None:
@@ -86,6 +130,7 @@ def main() -> None:
     parser.add_argument("program", type=Path, help="the `payments` example")
     parser.add_argument("--rows", type=int, default=1_000_000, help="messages to export [default: 1000000]")
     parser.add_argument("--rounds", type=int, default=5, help="rounds of each side [default: 5]")
+    parser.add_argument("--kafka", action="store_true", help="compare with the export to Kafka; run .ci/clients-build first")
     given = parser.parse_args()
     if given.rows < 1 or given.rounds < 1:
         parser.error("--rows and --rounds must be at least 1")
@@ -95,6 +140,7 @@ def main() -> None:
         Postgres() as server,
     ):
         load(cluster, given.rows)
+        measure = measure_kafka if given.kafka else measure_copy
         measure(cluster, server, given.rows, given.rounds)
 
 

@@ -61,6 +61,20 @@ pub(crate) struct GroupSettings {
     pub(crate) each: Vec<(&'static str, Vec<String>)>,
 }
 
+impl GroupSettings {
+    /// What `init` gets as `--set`.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let [leader, follower] = self.durability.clone();
+        let fixed = [
+            ("group.durability.leader", leader),
+            ("group.durability.follower", follower),
+            ("threads.idle", self.idle.clone()),
+            ("group.session_in_flight_max", UNANSWERED_MAX.to_string()),
+        ];
+        fixed.into_iter().chain(self.also.iter().cloned())
+    }
+}
+
 /// A running cluster. Dropping it records the nodes that have not kept up, kills all, and removes its directories.
 pub(crate) struct Group {
     settings: GroupSettings,
@@ -366,7 +380,6 @@ pub(crate) fn output_addresses(nodes: usize) -> Result<(&'static str, Vec<String
 }
 
 fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
-    let [leader, follower] = &settings.durability;
     let mut command = launcher::command(&settings.program);
     command.arg("init");
     if let Some(service) = &settings.service {
@@ -384,15 +397,7 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     }
     command.args(["--transport", &settings.transport]);
     command.args(settings.encrypt.then_some("--encrypt"));
-    let unanswered_max = UNANSWERED_MAX.to_string();
-    let fixed = [
-        ("group.durability.leader", leader),
-        ("group.durability.follower", follower),
-        ("threads.idle", &settings.idle),
-        ("group.session_in_flight_max", &unanswered_max),
-    ];
-    let all = fixed.into_iter().chain(settings.also.iter().map(|(key, value)| (*key, value)));
-    launcher::set(&mut command, all.map(|(key, value)| setting(key, value)));
+    launcher::set(&mut command, settings.pairs().map(|(key, value)| setting(key, value)));
     launcher::run("quorate init", command.arg("--dir").arg(dir)).map(drop)
 }
 

@@ -1,15 +1,20 @@
 //! `optimize`: builds a node program with a profile of its own load, and compares it with the plain build.
 
+mod build_target;
 mod cluster;
 mod comparison;
 mod load;
 mod package;
+mod preflight;
 mod training;
 
 use std::path::PathBuf;
 
 use clap::ArgGroup;
+use clap::builder::PossibleValuesParser;
 use quorate::cli::failure::Failure;
+use quorate::service::IdentityName;
+use quorate_sdk::config::SERVICES;
 
 use self::load::Load;
 use self::package::{Package, Selection};
@@ -31,7 +36,7 @@ pub(crate) struct OptimizeArgs {
     #[command(flatten)]
     selection: Selection,
     /// Run this built-in service of `quorate`
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES))]
     service: Option<String>,
     /// Change a setting of the nodes (repeatable)
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = change)]
@@ -61,7 +66,7 @@ pub(crate) struct OptimizeArgs {
     hex: bool,
     /// Send --setup and --input with this identity [default: none]
     #[arg(long, value_name = "NAME", help_heading = LOADS)]
-    identity: Option<String>,
+    identity: Option<IdentityName>,
     /// Send the commands of this log or slice, with their identities
     #[arg(long, value_name = "PATH", help_heading = LOADS)]
     replay: Option<PathBuf>,
@@ -92,6 +97,7 @@ pub(crate) fn run(args: &OptimizeArgs) -> Result<bool, Failure> {
     within("--rounds", args.rounds, 1, 1_000)?;
     // A build takes many minutes, so whatever can fail without one comes first.
     let loads = Load::all(args)?;
+    preflight::check(args, &loads)?;
     let package = Package::find(&args.selection)?;
     let stop = &*stop_on_signal()?;
 
@@ -103,7 +109,8 @@ pub(crate) fn run(args: &OptimizeArgs) -> Result<bool, Failure> {
         return Ok(true);
     }
     eprintln!("building with the profile");
-    let guided = package.build_guided()?;
+    let aside = package.scratch()?;
+    let guided = package.build_guided(&aside)?;
     eprintln!("building without it");
     let plain = package.build_plain()?;
     let agree = comparison::run(args, &loads, &peaks, [&plain, &guided], stop)?;

@@ -4,6 +4,7 @@
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
+use quorate::cli::failure::Failure;
 use quorate::service::{Context, Rejection, Reply, Service, StreamName};
 
 pub(crate) const STREAM: StreamName = StreamName::public("bench");
@@ -21,6 +22,14 @@ pub(crate) fn command(publishes: bool) -> [u8; 32] {
 /// A command that takes `cost_us`. Its reply is the number of such commands that have been applied.
 pub(crate) fn slow_command(cost_us: u64) -> Vec<u8> {
     [&[SLOW][..], &cost_us.to_le_bytes()].concat()
+}
+
+/// The count in the reply to a slow command. Fails for the reply of a service that lacks such commands.
+pub(crate) fn slow_count(reply: &[u8]) -> Result<u64, Failure> {
+    reply.try_into().map(u64::from_le_bytes).map_err(|_| {
+        Failure::usage("the nodes run a service without slow commands")
+            .hint("--node-program must be a `quorate-bench` that has the subcommand `overload`.")
+    })
 }
 
 /// Sleeps, so that nodes which share CPUs each keep their capacity. A sleep always ends late, so the

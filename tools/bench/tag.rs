@@ -9,7 +9,7 @@ use quorate::io::clock::SystemClock;
 use quorate::limits::DATAGRAM_HEADER_BYTES;
 use quorate::stream::auth::authenticator::Authenticator;
 use quorate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
-use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
+use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_AEGIS};
 use quorate::types::{GroupId, Leadership, NodeId};
 use serde_json::{Map, Value, json};
 use zerocopy::IntoBytes;
@@ -105,8 +105,10 @@ fn measure(bytes: usize, batches: u64, stop: &AtomicBool) -> Measured {
         .map(|name| (name, Distribution::new()));
     let mut ends = [true, false].map(|keyed| (guard(keyed), guard(keyed)));
     let body = vec![3; bytes - DATAGRAM_HEADER_BYTES];
-    let template =
+    let mut template =
         DatagramHeader::new(DatagramKind::Data, GROUP, Some(NodeId(0)), Leadership::default());
+    // The MAC that a cluster of such hosts would use.
+    template.flags = if guard(true).offers_aegis() { FLAG_AEGIS } else { 0 };
     let (begin, clock) = (SystemTime::now(), Instant::now());
     let mut datagrams = vec![vec![0; bytes + size_of::<u64>()]; BATCH];
     for _ in 0..batches {

@@ -439,6 +439,19 @@ tests:
             exp_annotations:
               summary: "Snapshots fail on a, so its log cannot be deleted."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesnapshotfailing"
+  - name: SnapshotNotStored
+    interval: 10s
+    input_series:
+      - {series: 'quorate_events_total{code="Q-1157",job="quorate",instance="a"}', values: _x60 1x60}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSnapshotNotStored}
+      - eval_time: 12m
+        alertname: QuorateSnapshotNotStored
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a cannot store the snapshot that it needs to catch up. Check its disk space."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesnapshotnotstored"
   - name: SiteLagging
     interval: 10s
     input_series:

@@ -264,6 +264,14 @@ groups:
         annotations:
           summary: "Snapshots fail on {{ $labels.instance }}, so its log cannot be deleted."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesnapshotfailing"
+      - alert: QuorateSnapshotNotStored
+        expr: >
+          sum without (code) (increase(quorate_events_total{code="Q-1157"}[5m]) > 0
+          or (quorate_events_total{code="Q-1157"} unless quorate_events_total{code="Q-1157"} offset 5m))
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store the snapshot that it needs to catch up. Check its disk space."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesnapshotnotstored"
       - alert: QuorateBackupMissed
         expr: >
           time() - max by (job) (max_over_time(quorate_backup_timestamp_seconds[26h])) > 26 * 3600

@@ -20,10 +20,15 @@ use quorate::text::counted;
 use quorate::text::escape;
 use quorate::types::{CutEpoch, Generation, Position};
 use quorate_inspect::log::schema::{Recorded, beside};
+use quorate_io::disk::files::{is_on_volume_of, lock_holder};
+use quorate_io::disk::unfinished::UnfinishedPath;
+use quorate_io::memory::hot_tier::free_bytes;
+use quorate_journal::space::{Limit, LogReserve, is_full};
 
 use crate::args::{EVERYTHING, Source};
 use crate::info::header_generation;
 use crate::pass::{Passed, pass};
+use crate::peer;
 use crate::render::json_line;
 use crate::select::{Selection, Stretch};
 use crate::walk::{Step, start_at, walk};
@@ -72,7 +77,8 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
         passed.say(out, args.source.json, reader)?;
         return Ok(passed.code.max(EXIT_FINDINGS));
     };
-    write(&args.file, reader, &piece).map_err(|error| Failure::failed(error).at(&args.file))?;
+    write(&args.file, args.source.path(), reader, &piece)
+        .map_err(|error| Failure::failed(error).at(&args.file))?;
     if let Some(recorded) = Recorded::find(args.source.path()) {
         let file = beside(&args.file);
         fs::write(&file, recorded.newest().to_json())
@@ -154,19 +160,42 @@ fn generation_at(reader: &mut LogReader, position: Position) -> io::Result<Gener
 
 /// Writes the slice under a temporary name, and renames it once it is synced and has been read
 /// back.
-fn write(path: &Path, reader: &LogReader, piece: &Piece) -> io::Result<()> {
+fn write(path: &Path, source: &Path, reader: &LogReader, piece: &Piece) -> io::Result<()> {
+    let absolute = std::path::absolute(path)?;
+    let folder = absolute.parent().unwrap_or(&absolute);
+    let limit = limit(folder, source, reader.segment_bytes())?;
+    let shortage = |needed| limit.shortage_of(needed, free_bytes(folder).ok()?);
+    let has_room = |bytes| match (limit != Limit::default()).then(|| shortage(bytes)).flatten() {
+        Some(no_room) => Err(no_room.into()),
+        None => Ok(()),
+    };
     let mut new = path.as_os_str().to_owned();
     new.push(".new");
-    let new = PathBuf::from(new);
-    let written = copy(&new, reader, piece).and_then(|()| fs::rename(&new, path));
-    if written.is_err() {
-        // A partial file is useless, and the disk may be full.
-        let _ = fs::remove_file(&new);
-    }
-    written
+    let written = UnfinishedPath::new(PathBuf::from(new))
+        .finish(|new| copy(new, reader, piece, &has_room).and_then(|()| fs::rename(new, path)));
+    written.map_err(|error| {
+        let needed = SEGMENT_HEADER_BYTES as u64 + piece.end.position.since(piece.before.position);
+        is_full(&error).then(|| shortage(needed)).flatten().map_or(error, io::Error::from)
+    })
 }
 
-fn copy(path: &Path, reader: &LogReader, piece: &Piece) -> io::Result<()> {
+/// What a slice in `folder` must leave free. That is nothing, unless a node runs in `source` on the same volume.
+fn limit(folder: &Path, source: &Path, segment_bytes: u64) -> io::Result<Limit> {
+    if !is_on_volume_of(folder, source) {
+        return Ok(Limit::default());
+    }
+    // Of a node that cannot be asked, it is only known that it needs a segment.
+    let full_bytes = peer::full_bytes(source).or_else(|| lock_holder(source).map(|_| 0));
+    let Some(full_bytes) = full_bytes else { return Ok(Limit::default()) };
+    Ok(LogReserve::new(segment_bytes, full_bytes).limit_at(free_bytes(folder)?))
+}
+
+fn copy(
+    path: &Path,
+    reader: &LogReader,
+    piece: &Piece,
+    has_room: &dyn Fn(u64) -> io::Result<()>,
+) -> io::Result<()> {
     let header = SegmentHeader {
         content: Content::Quarantine,
         group: reader.group(),
@@ -187,6 +216,7 @@ fn copy(path: &Path, reader: &LogReader, piece: &Piece) -> io::Result<()> {
         let bytes = &buffer[..read];
         // Leave a hole in the file for bytes that are zero or missing.
         if bytes.iter().any(|&byte| byte != 0) {
+            has_room(read as u64)?;
             file.seek(SeekFrom::Start(SEGMENT_HEADER_BYTES as u64 + at.since(from)))?;
             file.write_all(bytes)?;
         }

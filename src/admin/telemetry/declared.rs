@@ -230,6 +230,8 @@ events! {
     snapshot_unusable(position: Position, error: Text<'_>, file: Option<&str>) => SNAPSHOT_UNUSABLE
         "the snapshot at {position} cannot be used: {error}{}",
         file.map_or_else(String::new, |file| format!("; moved to {file}"));
+    snapshot_not_stored(error: Text<'_>) => SNAPSHOT_NOT_STORED
+        "cannot store the snapshot that this node needs to catch up: {error}; retrying";
     snapshot_installed(position: Position, tail: Position) => SNAPSHOT_INSTALLED
         "the snapshot at {position} replaces this node's log, which ends at {tail}";
     snapshot_install_failed(position: Position, error: Text<'_>) => SNAPSHOT_INSTALL_FAILED

@@ -15,6 +15,7 @@ use quorate_base::types::{Generation, GroupId, Position, Timestamp};
 use quorate_io::LogReader;
 use quorate_io::disk::archive::history_of;
 use quorate_io::disk::backup_folder::{BackupFolder, BackupFolderError};
+use quorate_io::disk::files::lock_holder;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{OpenError, ReadOptions, Tiers};
 use quorate_io::process::background;
@@ -22,6 +23,7 @@ use quorate_journal::Disk;
 use quorate_journal::backup::{BackupError, Context, Flaw, Taken, Taking, take_with};
 use quorate_journal::output::OUTPUT_FOLDER;
 use quorate_journal::snapshot::SnapshotReader;
+use quorate_journal::space::{Limit, LimitedDisk};
 use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::state::service_name;
 use quorate_machine::service::Echo;
@@ -31,10 +33,12 @@ use quorate_runtime::state_limits;
 use quorate_sdk::config::{Settings, units};
 
 use super::backup_series::Series;
+use super::backup_space;
 use crate::admin::Admin;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
+use crate::signals::DelayedSignals;
 
 /// The default copy rate, which leaves most of a disk's bandwidth to the log.
 const BYTES_PER_SECOND: u64 = 64 << 20;
@@ -100,6 +104,8 @@ pub fn run(args: &Args, program: &dyn Program) -> Outcome {
     super::log_end::check(directory, extent.limit)?;
     let series = args.keep.map(|kept| Series::new(&args.to, &settings, kept));
     let to = &series.as_ref().map_or_else(|| Ok(args.to.clone()), Series::next)?;
+    // Before the folder, so that a signal ends the process only after the folder has been removed.
+    let signals = DelayedSignals::begin()?;
     let folder = BackupFolder::begin(to).map_err(|error| match error {
         BackupFolderError::NotEmpty { .. } => Failure::usage(error),
         _ => Failure::failed(error),
@@ -123,6 +129,14 @@ pub fn run(args: &Args, program: &dyn Program) -> Outcome {
         complain(&"warning: this node has no quorum; the backup may lack recent commands");
     }
     let is_current = status.as_ref().is_some_and(|status| status.quorum);
+    let replaced_bytes = series.as_ref().map_or(0, Series::replaced_bytes);
+    // A user who may read the files need not have access to the admin socket.
+    let is_running = status.is_some() || lock_holder(directory).is_some();
+    let space = if is_running {
+        backup_space::limit(&settings, folder.disk(), replaced_bytes)
+    } else {
+        Limit::default()
+    };
     let holes = status.and_then(output_holes);
     let service = service_name::owner(&from, settings.group.id);
     let service = service.as_deref().unwrap_or_else(|| program.codec(&settings.group).name());
@@ -130,13 +144,21 @@ pub fn run(args: &Args, program: &dyn Program) -> Outcome {
         description: Some(&description(&settings, service)),
         published: &|at| published(folder.disk(), &settings, at),
     };
-    let taken =
-        take_with(&from, folder.disk(), &extent, &context, &mut limit, &mut args.pace.pace());
-    let mut taken = taken.map_err(|error| match error {
-        BackupError::Nothing => Failure::refused(error),
-        _ => Failure::failed(error),
-    })?;
+    let target = LimitedDisk::new(folder.disk(), space);
+    let mut throttle = args.pace.pace();
+    let mut pace = |bytes| throttle(bytes).and_then(|()| signals.check());
+    let taken = take_with(&from, &target, &extent, &context, &mut limit, &mut pace);
+    drop(target);
+    let mut taken = match taken {
+        Ok(taken) => taken,
+        Err(error @ BackupError::Nothing) => return Err(Failure::refused(error)),
+        Err(error) => {
+            let shortage = backup_space::abandon(folder, &error, &settings, directory, to, space);
+            return Err(shortage.unwrap_or_else(|| Failure::failed(error)));
+        }
+    };
     folder.finish().map_err(Failure::failed)?;
+    drop(signals);
     let is_hole = |flaw: &Flaw| flaw.file == OUTPUT_FOLDER;
     if let Some(holes) = holes {
         // Unlike its files, a running node also knows of a missing tail.
@@ -176,7 +198,14 @@ pub(super) fn of_old_data(
         published: &|at| published(folder.disk(), settings, at),
     };
     let taken = take_with(&from, folder.disk(), &extent, &context, &mut || None, &mut pace.pace());
-    super::restore_point::warn(&taken.map_err(|error| Failure::file(directory, error))?.left_out);
+    match taken {
+        Ok(taken) => super::restore_point::warn(&taken.left_out),
+        Err(error) => {
+            let limit = Limit::default();
+            let shortage = backup_space::abandon(folder, &error, settings, directory, to, limit);
+            return Err(shortage.unwrap_or_else(|| Failure::file(directory, error)));
+        }
+    }
     folder.finish().map(drop).map_err(Failure::failed)
 }
 

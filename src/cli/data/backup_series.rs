@@ -52,6 +52,15 @@ impl<'a> Series<'a> {
         Ok(self.parent.join(now()))
     }
 
+    /// The size of the backups that are deleted after the next one.
+    pub(super) fn replaced_bytes(&self) -> u64 {
+        let earlier = self.list("").unwrap_or_default();
+        let manifests =
+            earlier.iter().filter_map(|path| read_manifest(&BesideDisk::new(path)).ok());
+        let own = manifests.filter(|manifest| manifest.group == self.group);
+        own.rev().skip(self.kept - 1).map(|manifest| manifest.bytes()).sum()
+    }
+
     /// Deletes the oldest backups. `newest` stays, even if the clock has gone back. So does a backup with
     /// a longer log, which is the only copy of its entries if the node has lost its data.
     pub(super) fn prune(&self, newest: &Path) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ pub mod accept_loss;
 pub mod admin;
 pub mod backup;
 mod backup_series;
+pub mod backup_space;
 pub mod build_check;
 pub mod confirmation;
 mod connection;

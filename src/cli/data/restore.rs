@@ -15,11 +15,13 @@ use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::{Successor, folders, remove_staging, staging};
+use quorate_io::memory::hot_tier::free_bytes;
 use quorate_journal::backup::point::{Plan, PlanError, Revival, Source, Target};
 use quorate_journal::backup::{
     BackupError, ManifestError, Restored, Restoring, SET_ASIDE_MARK, read_manifest, restore,
 };
 use quorate_journal::snapshot::SnapshotReader;
+use quorate_journal::space::{Limit, is_full};
 use quorate_journal::state::recorded_end::newest_snapshot;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
@@ -411,6 +413,9 @@ fn failure(job: &Job<'_>, error: &BackupError) -> Failure {
     let path = if is_about_target { &job.settings.node.data_dir } else { job.from };
     let message = format!("{}: {error}", path.display());
     match error {
+        BackupError::Io { error: cause, .. } if is_full(cause) => {
+            no_room(job).unwrap_or_else(|| Failure::failed(message))
+        }
         BackupError::Manifest(ManifestError::Absent | ManifestError::Foreign)
         | BackupError::Group { .. }
         | BackupError::SameGroup { .. }
@@ -418,6 +423,14 @@ fn failure(job: &Job<'_>, error: &BackupError) -> Failure {
         | BackupError::NotEmpty { .. } => Failure::usage(message),
         _ => Failure::failed(message),
     }
+}
+
+/// The failure of a restore that has run out of space, and has been removed. `None` if the backup's size does not explain it.
+fn no_room(job: &Job<'_>) -> Option<Failure> {
+    let directory = &job.settings.node.data_dir;
+    let needed = read_manifest(&BesideDisk::new(job.from)).ok()?.bytes();
+    let no_room = Limit::default().shortage_of(needed, free_bytes(directory).ok()?)?;
+    Some(Failure::file(directory, no_room).hint("free space there, and repeat the command"))
 }
 
 /// Prints the result. `plan` is present if the operator has confirmed one.

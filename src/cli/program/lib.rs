@@ -8,6 +8,7 @@
 mod builds;
 mod cluster;
 pub mod custom;
+mod destination;
 mod drill;
 mod edge;
 mod fix;

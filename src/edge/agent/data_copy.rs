@@ -12,9 +12,11 @@ use std::io;
 use quorate_base::types::Position;
 use quorate_handoff::{LOG_START_BYTES, LogPiece};
 use quorate_io::disk::files::{DiskFile, FileDisk};
+use quorate_io::disk::unfinished::UnfinishedPath;
 use quorate_journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER, SPARE_BYTES};
 use quorate_journal::segment::files::{LogFiles, Presence, first_segment};
 use quorate_journal::snapshot::{SNAPSHOT_FOLDER, Stamp, snapshot_name, snapshots, verify};
+use quorate_journal::space::Limit;
 use quorate_journal::state::description::Description;
 use quorate_journal::{Disk, DurableFile};
 
@@ -34,6 +36,7 @@ pub(super) enum Need {
 struct Transfer {
     at: Position,
     file: DiskFile,
+    path: UnfinishedPath,
     received: u64,
     file_bytes: u64,
     /// The header of the segment that holds `at`.
@@ -116,13 +119,21 @@ impl DataCopy {
         self.transfer = None;
         let _ = self.disk.remove(INCOMING); // there may be none
         if self.need() == Need::Offer && at > self.base.unwrap_or_default() {
-            if self.disk.space_left()?.is_some_and(|left| left < file_bytes + SPARE_BYTES) {
-                let why = format!("the disk has no room for a snapshot of {file_bytes} bytes");
+            let needed = file_bytes.saturating_add(SPARE_BYTES);
+            if let Some(no_room) = Limit::default().shortage(&self.disk, needed) {
+                let why = format!("the disk has no room for a snapshot: {no_room}");
                 return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
             }
+            let path = UnfinishedPath::new(self.disk.directory().join(INCOMING));
             let file = self.disk.create(INCOMING)?;
-            self.transfer =
-                Some(Transfer { at, file, received: 0, file_bytes, segment: segment.to_vec() });
+            self.transfer = Some(Transfer {
+                at,
+                file,
+                path,
+                received: 0,
+                file_bytes,
+                segment: segment.to_vec(),
+            });
         }
         Ok(())
     }
@@ -137,7 +148,11 @@ impl DataCopy {
         if let Some(transfer) =
             self.transfer.as_mut().filter(|it| it.at == at && it.received == offset)
         {
-            transfer.file.write_at(bytes, offset)?;
+            if let Err(error) = transfer.file.write_at(bytes, offset) {
+                // The copy of the log may need the space.
+                self.transfer = None;
+                return Err(error.into());
+            }
             transfer.received += bytes.len() as u64;
         }
         let Some(mut whole) = self.transfer.take_if(|it| it.received >= it.file_bytes) else {
@@ -150,7 +165,7 @@ impl DataCopy {
         if gap > self.base.map_or(0, |_| self.keep_bytes) {
             self.restart(&whole.segment)?;
         }
-        self.disk.rename(INCOMING, &snapshot_name(at))?;
+        whole.path.finish(|_| self.disk.rename(INCOMING, &snapshot_name(at)))?;
         self.disk.sync_directory()?;
         if !self.adopt(at)? {
             return Err(io::Error::other(format!(

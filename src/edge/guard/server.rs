@@ -1,12 +1,13 @@
 //! The guard server. It durably records the highest fencing token it has seen and rejects lower
 //! ones.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use zerocopy::{FromZeros, IntoBytes};
@@ -20,6 +21,7 @@ use quorate_handoff::{
 };
 use quorate_io::clock::SystemClock;
 use quorate_io::disk::files::Held;
+use quorate_io::net::eviction::{self, Candidate};
 use quorate_sdk::security::key_file::replace;
 
 /// The most connections that are served at once.
@@ -48,7 +50,43 @@ struct GuardServer {
     guard: Mutex<Guard>,
     state: PathBuf,
     key: GuardKey,
-    callers: AtomicUsize,
+    callers: Mutex<Callers>,
+}
+
+struct Caller {
+    stream: Arc<TcpStream>,
+    address: IpAddr,
+    since: Instant,
+    /// It has asked a question with the right key.
+    is_proven: bool,
+}
+
+#[derive(Default)]
+struct Callers {
+    /// Numbers rise, so the first is the oldest.
+    open: BTreeMap<u64, Caller>,
+    last: u64,
+}
+
+impl Callers {
+    /// Returns the connection's number, or `None` if it gets no place.
+    fn admit(&mut self, stream: &Arc<TcpStream>, address: IpAddr) -> Option<u64> {
+        if self.open.len() >= CALLERS_MAX {
+            let candidates = self.open.iter().map(|(&key, it)| Candidate {
+                key,
+                source: it.address,
+                is_idle: !it.is_proven && it.since.elapsed() >= eviction::STALLED,
+            });
+            let victim = eviction::displaced_by(address, candidates)?;
+            // This ends its thread. It fails only if the connection has ended already.
+            let _ = self.open.remove(&victim)?.stream.shutdown(Shutdown::Both);
+        }
+        self.last += 1;
+        let stream = Arc::clone(stream);
+        let caller = Caller { stream, address, since: Instant::now(), is_proven: false };
+        self.open.insert(self.last, caller);
+        Some(self.last)
+    }
 }
 
 /// Runs a guard on the calling thread until [`GuardOptions::stop`] is set. `tell` receives one line
@@ -74,27 +112,26 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
         guard: Mutex::new(Guard::new(SystemClock.now(), highest)),
         state: options.state.clone(),
         key: options.key.clone(),
-        callers: AtomicUsize::new(0),
+        callers: Mutex::default(),
     };
     std::thread::scope(|scope| {
         while !options.stop.load(Ordering::Acquire) {
             match listener.accept() {
-                Ok((stream, _)) if post.callers.load(Ordering::Relaxed) < CALLERS_MAX => {
-                    post.callers.fetch_add(1, Ordering::Relaxed);
+                Ok((stream, from)) => {
+                    let stream = Arc::new(stream);
+                    let Some(number) = post.callers().admit(&stream, from.ip()) else { continue };
                     let (post, stop) = (&post, &options.stop);
                     let started = std::thread::Builder::new().spawn_scoped(scope, move || {
                         // An error closes the connection, which the caller sees.
-                        let _ = post.serve(&stream, stop, tell);
-                        post.callers.fetch_sub(1, Ordering::Relaxed);
+                        let _ = post.serve(number, &stream, stop, tell);
+                        post.callers().open.remove(&number);
                     });
                     if let Err(error) = started {
-                        post.callers.fetch_sub(1, Ordering::Relaxed);
+                        post.callers().open.remove(&number);
                         tell(&format!("closed a connection: cannot create a thread: {error}"));
                         std::thread::sleep(LOOK_INTERVAL);
                     }
                 }
-                // There are too many connections, so this one is closed.
-                Ok(_) => {}
                 // No connection is waiting, or the process is out of file descriptors.
                 Err(_) => std::thread::sleep(LOOK_INTERVAL),
             }
@@ -104,8 +141,13 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
 }
 
 impl GuardServer {
+    fn callers(&self) -> MutexGuard<'_, Callers> {
+        self.callers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn serve(
         &self,
+        number: u64,
         stream: &TcpStream,
         stop: &AtomicBool,
         tell: &(dyn Fn(&str) + Sync),
@@ -126,6 +168,7 @@ impl GuardServer {
                 return Ok(());
             }
             asked.push(frame.nonce);
+            self.callers().open.entry(number).and_modify(|caller| caller.is_proven = true);
             let mut answer = AnswerFrame::new(self.answer(question, tell)?);
             let text = answer_text(&greeting, &frame, &answer);
             answer.tag.copy_from_slice(self.key.tag(&text).as_ref());
@@ -241,6 +284,24 @@ mod tests {
         body(address.expect("it says where"));
         stop.store(true, Ordering::Release);
         running.join().expect("no panic").expect("it ran");
+    }
+
+    #[test]
+    fn guard_answers_beside_idle_connections() {
+        let folder = TestDirectory::new("guard-idle");
+        let location = RecordId::new("london").unwrap();
+        let key = draw_guard_key().unwrap().of(location).unwrap();
+        with_guard(&folder.path().join("guard.state"), &key, |address| {
+            let mut idle = Vec::new();
+            // The listener's backlog holds one batch, and the greeting shows that it was accepted.
+            for _ in 0..4 {
+                idle.extend((0..CALLERS_MAX / 4).map(|_| TcpStream::connect(address).unwrap()));
+                idle.last_mut().unwrap().read_exact(&mut [0]).unwrap();
+            }
+            std::thread::sleep(eviction::STALLED);
+            let question = GuardQuestion::Act(token(4, Claim::Autonomous));
+            assert_eq!(ask_guard(address, &key, question, PATIENCE).unwrap(), GuardAnswer::Passes);
+        });
     }
 
     #[test]

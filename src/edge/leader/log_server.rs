@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::net::listener::{ListenerCommand, ListenerSender};
-use quorate_admin::catch_up_rate::{Pace, read_range};
+use quorate_admin::log_ranges::read_range;
 use quorate_base::link::{Purpose, Shared};
 use quorate_base::types::{GroupId, Position};
+use quorate_control::catch_up::pace::Pace;
 use quorate_control::catch_up::{CatchUpAnswer, RangeRequest, Source};
 use quorate_handoff::{
     EdgeFrame, Here, LOG_START_BYTES, LinkId, LogPiece, LogWant, SnapshotMessage,

@@ -63,6 +63,10 @@ impl EdgeConnection {
         self.stream.as_fd().as_raw_fd()
     }
 
+    pub(crate) fn is_silent(&self) -> bool {
+        self.stream.is_silent()
+    }
+
     /// The feature level that the TLS handshake has shown the peer to support. An edge of level 4
     /// cannot be told from one of level 3.
     pub(crate) fn feature_level(&self) -> u64 {

@@ -33,6 +33,7 @@ use quorate_handoff::{
     Response, SILENCE_NS, SnapshotMessage, Task, TaskReport,
 };
 use quorate_io::clock::SystemClock;
+use quorate_io::net::eviction::{self, Candidate};
 use quorate_sdk::environment::tls::{TlsFault, TlsStream};
 use quorate_sdk::security::certificates::Credentials;
 
@@ -42,7 +43,7 @@ const WAKER: Token = Token(1);
 const FIRST_LINK: u64 = 2;
 /// The longest sleep, and so the longest delay in noticing a shutdown, in nanoseconds.
 const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;
-/// The most connections that have not authenticated yet. Further ones are closed.
+/// The most connections that have not authenticated yet.
 const UNAUTHENTICATED_MAX: usize = 64;
 /// The most clients that are connected at once. Further ones are turned away.
 const CLIENTS_MAX: usize = 256;
@@ -428,11 +429,7 @@ impl EdgeListener {
         loop {
             // No connection is waiting, it was aborted, or the process is out of descriptors.
             let Ok((stream, from)) = self.listener.accept() else { return };
-            let is_strange =
-                |state: &State| matches!(state, State::Unidentified(_) | State::Identified(..));
-            let strangers = self.callers.values().filter(|caller| is_strange(&caller.state));
-            if strangers.count() >= UNAUTHENTICATED_MAX {
-                count(&self.refusals.crowded);
+            if !self.make_room(now, from.ip()) {
                 continue;
             }
             let tls = ServerConnection::new(Arc::clone(&self.server));
@@ -451,6 +448,25 @@ impl EdgeListener {
                 self.turn(now, link);
             }
         }
+    }
+
+    /// Returns whether a connection from `from` has a place, which may be that of another.
+    fn make_room(&mut self, now: Nanos, from: IpAddr) -> bool {
+        let strangers = self.callers.iter().filter_map(|(&key, caller)| match caller.state {
+            State::Unidentified(since) | State::Identified(since, ..) => {
+                let age = Duration::from_nanos(now.since(since));
+                let is_idle = caller.line.is_silent() && age >= eviction::SILENT;
+                Some(Candidate { key, source: caller.from, is_idle })
+            }
+            State::Edge(_) | State::Client(..) => None,
+        });
+        if strangers.clone().count() < UNAUTHENTICATED_MAX {
+            return true;
+        }
+        count(&self.refusals.crowded);
+        let Some(link) = eviction::displaced_by(from, strangers) else { return false };
+        self.drop_caller(link);
+        true
     }
 
     /// Sends a connection's queued bytes, and handles the frames that it has received.

@@ -12,11 +12,16 @@
 //! | Create and connect the core, the syncer, the segment allocator and the controller | `parts.rs` | `Parts::new` |
 //! | Decide on a forced recovery, in place of a start | `stopped.rs` | `StoppedLog` |
 //!
+//! Both also drive the decisions that join several parts of a running node: `addresses.rs` says where the
+//! members are, and `key_exchange.rs` takes the node through a key rotation.
+//!
 //! Tests and benchmarks that stand in for the other threads use only [`CoreParts`].
 
 #![forbid(unsafe_code)]
 #![allow(missing_docs, clippy::missing_errors_doc)] // most items are public only for other crates
 
+pub mod addresses;
+pub mod key_exchange;
 pub mod parts;
 pub mod replay;
 pub mod settings;

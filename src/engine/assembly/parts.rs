@@ -104,7 +104,8 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
     ) -> Self {
         let RecoveredLog { disk, hot, store, mut recovered, markers, notes } = log;
         let Connections { shared, wakers, outlet, output, recorder, identities, fix } = connections;
-        let (log, views) = settings.hot_log(&mut recovered);
+        let (mut log, views) = settings.hot_log(&mut recovered);
+        log.plant(settings.mutants);
         let mut controller = controller_settings(settings, &recovered, &mut replayed, &markers);
         let ReplayedState { state, applied, .. } = replayed;
         controller.members.plant(settings.mutants);
@@ -130,7 +131,8 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
             core_settings.lanes_max = sessions.room as usize;
         }
         let CoreParts { mut core, control: link, sync, allocator, shared, .. } =
-            CoreParts::connect(core_settings, network, log, state, shared, wakers, start);
+            CoreParts::connect(core_settings, network, log, state, shared, wakers, start)
+                .with_session_quotas(settings.session_quotas.clone());
         core.pause_before(controller.skips.pause());
         core.resume_from(notes);
         core.set_outlet(outlet);

@@ -6,6 +6,7 @@ use quorate_base::frame::levels::SERVICE_LEVEL;
 use quorate_base::frame::members::MemberList;
 use quorate_base::link::{Durability, Identity};
 use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::quotas::SessionQuotas;
 use quorate_base::types::{GroupId, NodeId, Position, Timestamp};
 use quorate_control::admission::{Constant, GroupConstants};
 use quorate_control::cluster::feature_level::FeatureLevels;
@@ -73,6 +74,7 @@ pub struct NodeSettings {
     /// How often failed attempts to continue alone have doubled that wait.
     pub primary_doublings: u32,
     pub session_timeout_ns: (u64, u64),
+    pub session_quotas: SessionQuotas,
     pub multicast: bool,
     pub client_pool_bytes: usize,
     pub sync_batch_bytes_max: u64,

@@ -17,6 +17,7 @@ pub mod limits;
 pub mod link;
 pub mod mutants;
 pub mod prng;
+pub mod quotas;
 #[cfg(feature = "serde")]
 pub mod serde_form;
 pub mod system_time;

@@ -204,9 +204,11 @@ pub enum ControlToCore {
         /// The transfer's number.
         number: u64,
     },
-    /// Retransmissions do not keep up, so leave the leader's stream for a catch-up.
+    /// Never sent, and ignored. It is a public path of release 0.1.7.
+    #[doc(hidden)]
     LeaveStream,
-    /// No peer could serve that catch-up. Repeat the divergence search with the leader.
+    /// Like `LeaveStream`.
+    #[doc(hidden)]
     ReturnToStream,
     /// A question from a node that wants to copy this node's log. Answered by [`TransferNotice::Answers`].
     MatchQuestion {

@@ -117,8 +117,6 @@ pub enum Mutant {
     /// A snapshot from a peer is used without verifying its blocks (`journal/snapshot/incoming/tests.rs`).
     TakeUnverified,
     // Only the model checker plants the next ones, because it finds them more reliably or sooner.
-    /// A frame is accepted although its checksum chain does not continue the log.
-    SkipChain,
     /// Start-up does not remove the previous clean-shutdown mark.
     CleanMarkStays,
     /// A clean-shutdown mark clears the provisional status.
@@ -271,6 +269,10 @@ pub enum Mutant {
     NeverFailBack,
     /// A leader ignores the state of its disk.
     StayOnBadDisk,
+    /// A snapshot or a repair that fails leaves its files behind.
+    KeepFailedWork,
+    /// A snapshot, a transfer or a repair writes until the disk is full.
+    TakeLogReserve,
     /// A tie-breaker keeps its vote however long it is silent.
     KeepSilentTieBreaker,
     /// A recovery waits for a designated primary that has lost its disk.
@@ -297,6 +299,32 @@ pub enum Mutant {
     ServeClosedChannel,
     /// A leader charges every session the service's mean cost, instead of its own.
     ChargeMeanCost,
+    /// A member change is reported as done when its entry is appended.
+    ReportChangeUncommitted,
+    /// A follower leaves the stream at its first bad frame.
+    AbandonBadFrame,
+    /// A frame is accepted although its checksum chain does not continue the log.
+    SkipChain,
+    /// The limit on an identity's sessions leaves out those that are logged but not yet applied.
+    OverlookOpeningSessions,
+    /// A map's rollback does not bring back what `clear` has taken away.
+    RollBackWithoutCleared,
+    /// A queue's rollback puts a popped item at the back.
+    RollBackQueueAtBack,
+    /// An ordered map loses its last entry when it is read from a snapshot.
+    RestoreDropsLastKey,
+    /// A page of an ordered map begins with the last key of the page before.
+    PageRepeatsKey,
+    /// The messages of a timer that has failed are published.
+    PublishFailedTimer,
+    /// A subscriber keeps the start of a long message when its connection breaks.
+    KeepMessageParts,
+    /// A leader that is elected again takes the sessions that it has once expired for closed.
+    KeepClosingMarks,
+    /// A new leader gives the clients no extra time to find it.
+    ExpireWithoutGrace,
+    /// A new leader resumes a session whose close is in its log, but not applied yet.
+    OverlookUnappliedClose,
 }
 
 impl Mutant {
@@ -433,6 +461,8 @@ impl Mutant {
         (Self::FailBackUnasked, "fail-back-unasked", &["failback"]),
         (Self::NeverFailBack, "never-fail-back", &["failback"]),
         (Self::StayOnBadDisk, "stay-on-bad-disk", &["bad_disk"]),
+        (Self::KeepFailedWork, "keep-failed-work", &["space_returned"]),
+        (Self::TakeLogReserve, "take-log-reserve", &["log_reserve"]),
         (Self::KeepSilentTieBreaker, "keep-silent-tie-breaker", &["tie_breaker"]),
         (Self::AwaitEmptyPrimary, "await-empty-primary", &["advice"]),
         (Self::FinalizeFromOldLog, "finalize-from-old-log", &["advice"]),
@@ -451,6 +481,19 @@ impl Mutant {
         (Self::GrowThroughImage, "grow-through-image", &["assertion"]),
         (Self::ServeClosedChannel, "serve-closed-channel", &["assertion"]),
         (Self::ChargeMeanCost, "charge-mean-cost", &["fairness"]),
+        (Self::ReportChangeUncommitted, "report-change-uncommitted", &["operator_success"]),
+        (Self::AbandonBadFrame, "abandon-bad-frame", &["corrupt_frame"]),
+        (Self::SkipChain, "skip-chain", &["corrupt_frame"]),
+        (Self::OverlookOpeningSessions, "overlook-opening-sessions", &["session_quota"]),
+        (Self::RollBackWithoutCleared, "roll-back-without-cleared", &["typed_state"]),
+        (Self::RollBackQueueAtBack, "roll-back-queue-at-back", &["typed_state"]),
+        (Self::RestoreDropsLastKey, "restore-drops-last-key", &["typed_state"]),
+        (Self::PageRepeatsKey, "page-repeats-key", &["typed_state"]),
+        (Self::PublishFailedTimer, "publish-failed-timer", &["output"]),
+        (Self::KeepMessageParts, "keep-message-parts", &["stream_whole"]),
+        (Self::KeepClosingMarks, "keep-closing-marks", &["session_close"]),
+        (Self::ExpireWithoutGrace, "expire-without-grace", &["session_close"]),
+        (Self::OverlookUnappliedClose, "overlook-unapplied-close", &["session_close"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

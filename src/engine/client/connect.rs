@@ -114,6 +114,13 @@ impl Search {
         self.round_trip_ns = Some(self.round_trip_bound_ns(now));
         self.hold(now);
     }
+    /// Notes that the leader behind `from` has no quorum. If `from` forwards, no other answer is in flight, and
+    /// the invitations of a deposed leader must not keep the search on that route.
+    pub(crate) fn on_no_quorum(&mut self, now: Nanos, from: SocketAddr) {
+        if self.through == Some(from) {
+            self.held_until = now;
+        }
+    }
     /// Keeps the current route until a hello that is sent now can have been answered.
     fn hold(&mut self, now: Nanos) {
         self.held_until = self.held_until.max(now.plus(2 * self.round_trip_ns.unwrap_or(0)));
@@ -223,6 +230,23 @@ mod tests {
             last = wait;
         }
         assert!(last > WAIT_MAX_NS / 2);
+    }
+
+    #[test]
+    fn search_leaves_a_forwarder_whose_leader_invites_and_has_no_quorum() {
+        let mut search = Search::new(Nanos(0), 1, None, 0);
+        search.poll(Nanos(0), 0);
+        search.on_redirect(Nanos(0), address(1), address(9));
+        let now = Nanos(Nanos::SECOND);
+        assert_eq!(search.poll(now, 0), Some(Ask::Through(address(1))));
+        search.on_invitation(now, address(1));
+        // A late refusal from another node says nothing about this route.
+        search.on_no_quorum(now, address(2));
+        let now = search.deadline();
+        assert_eq!(search.poll(now, 0), Some(Ask::Through(address(1))));
+        search.on_invitation(now, address(1));
+        search.on_no_quorum(now, address(1));
+        assert_eq!(search.poll(search.deadline(), 0), Some(Ask::All));
     }
 
     #[test]

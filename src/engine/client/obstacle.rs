@@ -4,8 +4,9 @@ use core::fmt;
 
 use quorate_base::limits::NODES_MAX;
 use quorate_transport::stream::datagram::{
-    REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NAMES_SUSPENDED,
-    REFUSE_NO_IDENTITY_KEY, REFUSE_OVERLOADED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
+    REFUSE_ANONYMOUS_LIMIT, REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING,
+    REFUSE_IDENTITY_LIMIT, REFUSE_NAMES_SUSPENDED, REFUSE_NO_IDENTITY_KEY, REFUSE_OVERLOADED,
+    REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
 };
 
 /// Why the nodes refuse to open or resume a session. The client keeps trying, except after
@@ -50,6 +51,17 @@ pub enum Obstacle {
     NamesSuspended,
     /// The leader opens the session once it has applied a backlog of commands.
     Overloaded,
+    /// The client's identity has as many open sessions as `node.identity_sessions_max` or
+    /// `node.identity_sessions_max_of` allows. Those can still be resumed and taken over.
+    IdentitySessionsFull {
+        /// The most sessions of this identity.
+        limit: u16,
+    },
+    /// The clients without a credential have as many open sessions as `node.anonymous_sessions_max` allows.
+    AnonymousSessionsFull {
+        /// The most sessions of all those clients together.
+        limit: u16,
+    },
 }
 
 impl Obstacle {
@@ -71,6 +83,12 @@ impl Obstacle {
             RefuseReason::NoQuorum if detail & REFUSE_SUPERSEDED != 0 => Some(Self::Superseded),
             RefuseReason::NoQuorum if bootstrapping => Some(Self::Bootstrapping { absent }),
             RefuseReason::NoQuorum => Some(Self::NoQuorum { absent }),
+            RefuseReason::SessionsFull if detail & REFUSE_IDENTITY_LIMIT != 0 => {
+                Some(Self::IdentitySessionsFull { limit: detail as u16 })
+            }
+            RefuseReason::SessionsFull if detail & REFUSE_ANONYMOUS_LIMIT != 0 => {
+                Some(Self::AnonymousSessionsFull { limit: detail as u16 })
+            }
             RefuseReason::SessionsFull => Some(Self::SessionsFull),
             RefuseReason::NoSpace => Some(Self::NoSpace),
             RefuseReason::Stopping => Some(Self::Stopping),
@@ -120,6 +138,18 @@ impl fmt::Display for Obstacle {
                 "the session table is full (sessions_max): close other clients, wait for their \
                  sessions to expire, or raise that limit. For a new name, names_max may be reached \
                  instead: run `quorate names end`, or raise that limit",
+            ),
+            Self::IdentitySessionsFull { limit } => write!(
+                f,
+                "this identity has reached its limit of {limit} open sessions \
+                 (node.identity_sessions_max): close its other clients, wait for their sessions to \
+                 expire, or give it more in node.identity_sessions_max_of"
+            ),
+            Self::AnonymousSessionsFull { limit } => write!(
+                f,
+                "the clients without a credential have reached their limit of {limit} open \
+                 sessions (node.anonymous_sessions_max): use a credential, close other \
+                 clients, wait for their sessions to expire, or raise that limit"
             ),
             Self::Bootstrapping { absent } => {
                 f.write_str(

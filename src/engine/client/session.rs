@@ -35,8 +35,8 @@ use quorate_transport::channel::pool::Pool;
 use quorate_transport::channel::redirect::parse_redirect;
 use quorate_transport::channel::reply_time::ReplyTime;
 use quorate_transport::stream::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, RefuseBody,
-    RefuseReason, WelcomeBody, parse,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_OFFERS_AEGIS,
+    FLAG_RUNS, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -418,6 +418,7 @@ impl Session {
                     Ok(()) => self.begin_lane(now, from, body),
                     Err(cause) => self.phase = Phase::Closed(cause),
                 }
+                self.end.set_mac_flag(header.flags);
                 if let Some(mac) = mac {
                     self.end.protect(mac);
                 }
@@ -472,6 +473,9 @@ impl Session {
                         }
                     }
                     Refused::ForNow(Some(reason)) => {
+                        if reason == RefuseReason::NoQuorum {
+                            search.on_no_quorum(now, from);
+                        }
                         // The nodes of a history that has yielded report no quorum, which would hide the cause.
                         if reason == RefuseReason::NoQuorum && now < self.older_history_until {
                             self.protocol.obstacle = Some(Obstacle::OlderHistory);
@@ -657,6 +661,9 @@ impl Session {
         [header.position, header.commit] = self.protocol.hold.claimant().words().map(Into::into);
         if let Ask::Through(_) = ask {
             header.flags |= FLAG_FORWARD;
+        }
+        if network.offers_aegis() {
+            header.flags |= FLAG_OFFERS_AEGIS;
         }
         let ClientSettings { name, session_timeout_ns, members, .. } = &self.settings;
         self.protocol.hello(name, *session_timeout_ns, |body, trailer, invitation| {

@@ -31,6 +31,7 @@ pub mod repair;
 pub mod rig;
 pub mod segment;
 pub mod snapshot;
+pub mod space;
 pub mod state;
 pub mod storage;
 pub mod sync;

@@ -4,6 +4,12 @@
 
 #![forbid(unsafe_code)]
 
+// The tests of the kill switch include the router example, which uses the public paths.
+#[cfg(all(test, feature = "fix"))]
+extern crate self as quorate;
+#[cfg(all(test, feature = "fix"))]
+use quorate_base::types::Timestamp;
+
 pub mod conformance;
 #[cfg(feature = "fix")]
 pub mod fix;

@@ -46,7 +46,8 @@ use quorate_machine::session::State;
 use quorate_transport::auth::proof::HelloProof;
 use quorate_transport::channel::claimant::Claimant;
 use quorate_transport::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, MatchAnswer, MatchRequest, NakRange, StatusBody, parse,
+    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_OFFERS_AEGIS, MatchAnswer, MatchRequest,
+    NakRange, StatusBody, parse,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -433,13 +434,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::MatchReply { number, reply, end } => {
                 self.on_match_reply(number, reply, end);
             }
-            ControlToCore::Rejoin { number } => self.rejoin(Some(number), now),
-            ControlToCore::ReturnToStream => self.rejoin(None, now),
-            ControlToCore::LeaveStream => {
-                if let Work::Follower(following) = &mut self.work {
-                    following.prefer_catch_up(self.log.tail().position, now.at);
-                }
-            }
+            ControlToCore::Rejoin { number } => self.rejoin(number, now),
+            ControlToCore::LeaveStream | ControlToCore::ReturnToStream => {}
             ControlToCore::MatchQuestion { asker, question } => {
                 self.on_match_question(asker, &question);
             }
@@ -560,7 +556,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if kind == DatagramKind::Hello {
             let claimant = Claimant::from_words([header.position.get(), header.commit.get()]);
-            let hello = HelloBytes { key_id: header.key_id, ..HelloBytes::copy(claimant, body) };
+            let hello = HelloBytes {
+                key_id: header.key_id,
+                offers_aegis: header.flags & FLAG_OFFERS_AEGIS != 0,
+                ..HelloBytes::copy(claimant, body)
+            };
             return self.receive_hello(now, from, &header, &hello);
         }
         if kind == DatagramKind::LocalQuery {
@@ -755,6 +755,7 @@ pub(super) struct HelloBytes {
     pub(super) claimant: Claimant,
     /// The id of the client key that signed it. 0 without keys, and behind a gateway.
     pub(super) key_id: u8,
+    pub(super) offers_aegis: bool,
 }
 
 /// Longest hello: its fixed part and a proof, which is longer than any name.
@@ -765,7 +766,7 @@ impl HelloBytes {
         let length = body.len().min(HELLO_BYTES_MAX);
         let mut bytes = [0; HELLO_BYTES_MAX];
         bytes[..length].copy_from_slice(&body[..length]);
-        Self { bytes, length, claimant, key_id: 0 }
+        Self { bytes, length, claimant, key_id: 0, offers_aegis: false }
     }
     /// The nonce that identifies the client, or 0 if the body is too short.
     pub(super) fn nonce(&self) -> u64 {

@@ -15,6 +15,7 @@ use quorate_base::link::{
     NoWake, Shared, SharedWords, SyncLink, link,
 };
 use quorate_base::mutants::Mutants;
+use quorate_base::quotas::SessionQuotas;
 use quorate_base::types::{
     Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term,
 };
@@ -76,6 +77,14 @@ impl<N: Network, M: SegmentMemory, S: Service, V> CoreParts<N, M, S, V> {
         let (shared, start) =
             (Arc::new(SharedWords::default()), Start { tail, ..Start::default() });
         Self::connect(settings, network, log, state, shared, wakers, start)
+    }
+
+    /// Sets the limits that the core applies while it leads.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_session_quotas(mut self, quotas: SessionQuotas) -> Self {
+        self.core.clients.quotas = quotas;
+        self
     }
 
     /// Makes a core that has applied nothing publish into the queue of an empty output store.

@@ -5,7 +5,7 @@
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use zerocopy::IntoBytes;
@@ -26,7 +26,7 @@ use quorate_journal::HotTier;
 use quorate_journal::storage::heap::{HeapHotTier, HeapMemory, HeapView};
 use quorate_machine::service::built_in::echo::Echo;
 use quorate_transport::channel::loans::Lent;
-use quorate_transport::stream::datagram::{DatagramHeader, FLAG_PADS};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, FLAG_PADS};
 use quorate_transport::stream::network::{Destination, Network, Recipients};
 
 pub const GROUP: GroupId = GroupId(0x67_726f_7570);
@@ -68,6 +68,9 @@ pub struct Wire {
     pub(crate) distant: Vec<([SocketAddr; 2], u64)>,
     /// The most datagrams that one poll returns.
     pub(crate) batch_max: usize,
+    pub(crate) fast_at_aegis: Vec<SocketAddr>,
+    /// By sender and receiver: whether the last data or status had the flag for AEGIS.
+    pub(crate) had_aegis: BTreeMap<[SocketAddr; 2], bool>,
 }
 
 impl Wire {
@@ -175,6 +178,9 @@ impl Network for TestNetwork {
                 (wire.keyed.into(), (wire.sent_from.len() as u64 + 1).into());
             let datagram = [header.as_bytes(), prefix, part].concat();
             for target in &targets {
+                if [DatagramKind::Data as u8, DatagramKind::Status as u8].contains(&header.kind) {
+                    wire.had_aegis.insert([self.own, *target], header.has_aegis());
+                }
                 wire.send(self.own, *target, &datagram);
             }
         }
@@ -201,6 +207,9 @@ impl Network for TestNetwork {
     }
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.members = members.collect();
+    }
+    fn offers_aegis(&self) -> bool {
+        self.wire.borrow().fast_at_aegis.contains(&self.own)
     }
     fn body_bytes(&self, prefix: usize) -> usize {
         self.wire.borrow().body_bytes - prefix
@@ -277,6 +286,8 @@ impl World {
             body_bytes: BODY_BYTES,
             distant: Vec::new(),
             batch_max: usize::MAX,
+            fast_at_aegis: Vec::new(),
+            had_aegis: BTreeMap::new(),
         }));
         let nodes = nodes.into_iter().map(|settings| Node::new(settings, &wire)).collect();
         Self { nodes, wire, now: Nanos(1) }

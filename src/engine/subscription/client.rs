@@ -14,6 +14,7 @@ use super::soup::{NOT_AUTHORIZED, PAYLOAD_BYTES_MAX, Packet};
 use quorate_base::frame::lineage::Fingerprint;
 use quorate_base::frame::output::StreamName;
 use quorate_base::limits::FRAME_BYTES_MAX;
+use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::text::escape;
 use quorate_base::types::{Generation, Nanos, NodeId};
 
@@ -114,6 +115,7 @@ pub struct Follower {
     parts: Vec<u8>,
     parts_complete: bool,
     output: Vec<u8>,
+    mutants: Mutants,
 }
 
 impl Follower {
@@ -146,7 +148,13 @@ impl Follower {
             parts: Vec::new(),
             parts_complete: false,
             output: Vec::new(),
+            mutants: Mutants::NONE,
         }
+    }
+
+    /// Takes a rule out, to prove that this is noticed.
+    pub fn plant(&mut self, mutants: Mutants) {
+        self.mutants = mutants;
     }
 
     pub fn set_claim(&mut self, claim: Claim) {
@@ -464,7 +472,9 @@ impl Follower {
         self.phase = Phase::Disconnected { retry_at };
         (self.unread, self.offered, self.offer_is_stale) = (0..0, None, false);
         (self.message, self.offered_fingerprint) = (0..0, None);
-        self.parts.clear();
+        if !self.mutants.has(Mutant::KeepMessageParts) {
+            self.parts.clear();
+        }
         self.output.clear();
     }
 

@@ -11,6 +11,7 @@ pub mod client;
 pub mod currency;
 pub mod delivery;
 pub mod entry;
+pub mod feed;
 pub mod history;
 pub mod login;
 pub mod mold;

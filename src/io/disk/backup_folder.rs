@@ -11,10 +11,11 @@ use super::links;
 use super::ownership::create_directory_like;
 use quorate_base::frame::levels::level_of_backup_marker;
 use quorate_journal::Disk;
-use quorate_journal::backup::MANIFEST_NAME;
+use quorate_journal::backup::{MANIFEST_NAME, SIDE_FILES};
+use quorate_journal::output::OUTPUT_FOLDER;
 use quorate_journal::output::copy::is_output_file;
 use quorate_journal::parse_segment_name;
-use quorate_journal::snapshot::parse_snapshot_name;
+use quorate_journal::snapshot::{SNAPSHOT_FOLDER, parse_snapshot_name};
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 /// The suffix of the directory's name while the backup is incomplete.
@@ -33,12 +34,21 @@ pub fn is_unfinished(path: &Path) -> bool {
     is_unmarked || path.join(UNFINISHED_NAME).exists()
 }
 
-/// A backup directory that is being written.
+/// A backup directory that is being written. Dropping it before [`BackupFolder::finish`] removes the backup.
 #[derive(Debug)]
 pub struct BackupFolder {
     path: PathBuf,
     partial: PathBuf,
     disk: FileDisk,
+    is_complete: bool,
+}
+
+impl Drop for BackupFolder {
+    fn drop(&mut self) {
+        if !self.is_complete {
+            let _ = self.remove(); // otherwise the next backup to this path does it
+        }
+    }
 }
 
 /// Why a backup cannot be written to a directory.
@@ -102,6 +112,8 @@ impl BackupFolder {
         if let Some(other) = left.iter().find(|name| !is_of_a_backup(name)) {
             return Err(BackupFolderError::NotEmpty { path: partial.join(other) });
         }
+        let folder = Self { path, partial, disk, is_complete: false };
+        let Self { partial, disk, .. } = &folder;
         let marker = partial.join(UNFINISHED_NAME);
         if !marker.exists() {
             disk.create(UNFINISHED_NAME)
@@ -111,7 +123,7 @@ impl BackupFolder {
         for name in left {
             disk.remove(name).map_err(host(&partial.join(name)))?;
         }
-        Ok(Self { path, partial, disk })
+        Ok(folder)
     }
 
     /// The disk to which the backup's files are written.
@@ -124,21 +136,38 @@ impl BackupFolder {
     ///
     /// # Errors
     /// Any I/O error. Unless the rename has succeeded, the directory keeps its temporary name.
-    pub fn finish(self) -> Result<(), BackupFolderError> {
-        let Self { path, partial, disk } = self;
+    pub fn finish(mut self) -> Result<(), BackupFolderError> {
+        self.is_complete = true;
+        let Self { path, partial, disk, .. } = &self;
         disk.remove(UNFINISHED_NAME).map_err(host(&partial.join(UNFINISHED_NAME)))?;
-        links::rename(&partial, &path).map_err(host(&partial))?;
+        links::rename(partial, path).map_err(host(partial))?;
         // Unlock only after the rename, because another backup would clear an unlocked `.partial`
         // directory.
         let lock = path.join(LOCK_NAME);
         links::remove_file(&lock).map_err(host(&lock))?;
-        drop(disk);
         for directory in [Some(path.as_path()), path.parent()].into_iter().flatten() {
             File::open(directory)
                 .and_then(|directory| directory.sync_all())
                 .map_err(host(directory))?;
         }
         Ok(())
+    }
+
+    /// Removes only what a backup writes, because the directory may have existed before. The marker goes after the data.
+    fn remove(&self) -> io::Result<()> {
+        let names = self.disk.list()?;
+        let own = names.iter().map(String::as_str).filter(|name| is_of_a_backup(name));
+        for name in own.chain(SIDE_FILES.iter().copied()).chain([UNFINISHED_NAME, LOCK_NAME]) {
+            match self.disk.remove(name) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        for folder in [SNAPSHOT_FOLDER, OUTPUT_FOLDER] {
+            // It may be absent, and the last step fails if it stays.
+            let _ = fs::remove_dir(links::entry(self.partial.join(folder))?);
+        }
+        fs::remove_dir(links::entry(&self.partial)?)
     }
 }
 
@@ -216,13 +245,24 @@ mod tests {
     }
 
     #[test]
+    fn backup_that_is_not_finished_leaves_nothing() {
+        let directory = TestDirectory::new("backup-dropped");
+        let folder = BackupFolder::begin(&directory.path().join("monday")).unwrap();
+        for name in ["0000000000000000.qlog", "snapshots/0000000000000040.qsnap", SIDE_FILES[0]] {
+            folder.disk().create(name).unwrap();
+        }
+        drop(folder);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+    }
+
+    #[test]
     fn what_was_cut_short_is_cleared_and_what_is_not_ours_is_not() {
         let directory = TestDirectory::new("backup-left");
         let path = directory.path().join("monday");
-        let folder = BackupFolder::begin(&path).unwrap();
-        folder.disk().create("0000000000000000.qlog").unwrap();
-        folder.disk().create("snapshots/0000000000000040.qsnap").unwrap();
-        drop(folder);
+        let killed = FileDisk::open(&directory.path().join("monday.partial")).unwrap();
+        killed.create("0000000000000000.qlog").unwrap();
+        killed.create("snapshots/0000000000000040.qsnap").unwrap();
+        drop(killed);
         let folder = BackupFolder::begin(&path).unwrap();
         let mut names = folder.disk().list().unwrap();
         names.sort();

@@ -160,6 +160,14 @@ pub fn lock_holder(directory: &Path) -> Option<u32> {
     locks.lines().any(|line| line.contains(&holder) && line.contains(&inode)).then_some(process)
 }
 
+/// Whether `path` and `directory` are on one file system.
+#[doc(hidden)]
+#[must_use]
+pub fn is_on_volume_of(path: &Path, directory: &Path) -> bool {
+    let device = |path| fs::metadata(path).ok().map(|it| std::os::unix::fs::MetadataExt::dev(&it));
+    device(path).is_some_and(|own| Some(own) == device(directory))
+}
+
 impl Disk for FileDisk {
     type File = DiskFile;
 

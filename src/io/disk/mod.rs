@@ -17,3 +17,5 @@ pub(super) mod recyclable;
 pub mod set_aside;
 #[cfg(any(test, feature = "rigs"))]
 pub mod test_directory;
+#[doc(hidden)]
+pub mod unfinished;

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use super::file_system::explain_creation;
 use super::links;
+use super::unfinished::UnfinishedPath;
 use crate::net::peer::Peer;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 
@@ -100,9 +101,10 @@ impl Owner {
         bytes: &[u8],
     ) -> io::Result<()> {
         let mut file = self.create_replacement(temporary, target, mode)?;
+        let unfinished = UnfinishedPath::new(temporary.to_owned());
         file.write_all(bytes)?;
         file.sync_all()?;
-        links::rename(temporary, target)?;
+        unfinished.finish(|temporary| links::rename(temporary, target))?;
         let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
         File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
     }

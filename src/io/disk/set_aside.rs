@@ -27,6 +27,7 @@ use super::files::{DiskFile, FileDisk, LOCK_NAME};
 use super::host_files::is_host_file;
 use super::links;
 use super::ownership::Owner;
+use super::unfinished::UnfinishedPath;
 use crate::memory::hot_tier::{HOT_PATH_FILE, list_segments, told_tier};
 use quorate_base::text::escape;
 use quorate_journal::backup::{RESTORE_MARK, SET_ASIDE_MARK};
@@ -153,8 +154,9 @@ fn copy_hot_tier(directory: &Path, aside: &Path, owner: Owner) -> io::Result<()>
     let has_crashed = state.is_some_and(|state| state.clean_mark.is_none());
     let tier = told_tier(directory).ok().filter(|tier| has_crashed && tier.is_dir());
     let Some(tier) = tier else { return Ok(()) };
-    let copy = aside.join(HOT_COPY);
-    owner.create_directory(&copy, 0o777).map_err(during("creating", &copy))?;
+    let unfinished = UnfinishedPath::new(aside.join(HOT_COPY));
+    let copy = unfinished.path();
+    owner.create_directory(copy, 0o777).map_err(during("creating", copy))?;
     for name in
         list_segments(&tier).map_err(during("listing", &tier))?.into_iter().map(segment_name)
     {
@@ -172,7 +174,7 @@ fn copy_hot_tier(directory: &Path, aside: &Path, owner: Owner) -> io::Result<()>
         });
         copied.map_err(during("copying", &from))?;
     }
-    sync(&copy)
+    sync(copy).map(|()| unfinished.keep())
 }
 
 /// The names in a directory that belong to the node's data, sorted.

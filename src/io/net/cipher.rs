@@ -105,7 +105,7 @@ impl SharedKey {
     }
 
     fn check(&self, name: &KeyName) -> u32 {
-        self.checker.tag(&[&name.salt, &name.epoch.to_le_bytes()]) as u32
+        self.checker.highway_hash(&[&name.salt, &name.epoch.to_le_bytes()]) as u32
     }
 
     #[cold]

@@ -174,6 +174,9 @@ impl<N: Network> Network for FaultyNetwork<N> {
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.inner.set_members(members);
     }
+    fn offers_aegis(&self) -> bool {
+        self.inner.offers_aegis()
+    }
     fn body_bytes(&self, prefix: usize) -> usize {
         self.inner.body_bytes(prefix)
     }

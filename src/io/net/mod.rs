@@ -3,6 +3,7 @@
 mod batch;
 pub mod cipher;
 pub mod error;
+pub mod eviction;
 pub mod faults;
 pub mod interface;
 pub mod multicast;

@@ -446,6 +446,9 @@ impl Network for UdpNetwork {
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
         self.send_on_path((Recipients::Destination(to), usize::MAX), header, prefix, bytes);
     }
+    fn offers_aegis(&self) -> bool {
+        self.guard.offers_aegis()
+    }
     fn path_options(&self) -> Option<PathOptions> {
         Some(
             PathOptions::new(self.sockets.datagram_bytes, self.sockets.optional_multicast)

@@ -113,13 +113,13 @@ fn encrypts(keys: &Keyring) -> bool {
 }
 
 fn tag(key: Option<&Key>, signed: &[u8]) -> U64 {
-    key.map_or(0, |key| key.tag(&[signed])).into()
+    key.map_or(0, |key| key.highway_hash(&[signed])).into()
 }
 
 /// Whether `message` has, at offset `at`, the MAC of its earlier bytes under the named key.
 fn is_signed(keys: &Keyring, kind: KeyKind, id: u8, message: &[u8], at: usize) -> bool {
     let found = U64::read_from_prefix(&message[at..]).ok().map(|(tag, _)| tag.get());
-    keys.find(kind, id).is_some_and(|key| Some(key.tag(&[&message[..at]])) == found)
+    keys.find(kind, id).is_some_and(|key| Some(key.highway_hash(&[&message[..at]])) == found)
 }
 
 impl Request {

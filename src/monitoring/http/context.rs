@@ -21,6 +21,4 @@ pub(crate) struct Context {
     /// Two readers, so that a stalled data disk does not delay logins.
     pub(super) event_reader: DiskReader,
     pub(super) operator_reader: DiskReader,
-    /// Requests take turns to pause, which bounds their total rate.
-    pub(super) turn: tokio::sync::Mutex<()>,
 }

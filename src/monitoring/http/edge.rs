@@ -50,7 +50,6 @@ pub fn run_edge_with_https(
         certificates,
         address: if address.ip().is_unspecified() { clients.ip() } else { address.ip() },
         acceptance: Cell::default(),
-        turn: tokio::sync::Mutex::default(),
     };
     let _server = ServerThread::start(address, || routes)?;
     run_with_panels(options, nodes, &panels, tell)
@@ -61,7 +60,6 @@ struct EdgeRoutes {
     certificates: Certificates,
     address: IpAddr,
     acceptance: Cell<Acceptance>,
-    turn: tokio::sync::Mutex<()>,
 }
 
 impl Routes for EdgeRoutes {
@@ -105,8 +103,4 @@ impl Routes for EdgeRoutes {
 
     /// An edge has no metrics.
     fn count(&self, _: Refusal) {}
-
-    fn turn(&self) -> &tokio::sync::Mutex<()> {
-        &self.turn
-    }
 }

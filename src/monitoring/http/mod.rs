@@ -17,8 +17,10 @@ mod metrics;
 #[cfg(test)]
 mod metrics_page_tests;
 mod outage;
+mod pace;
 mod panel;
 mod probes;
 mod routes;
 pub mod server;
+mod silence;
 mod tls;

@@ -45,10 +45,6 @@ impl Routes for Context {
     fn count(&self, refusal: Refusal) {
         self.bridge.count(refusal);
     }
-
-    fn turn(&self) -> &tokio::sync::Mutex<()> {
-        &self.turn
-    }
 }
 
 impl Context {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::{JoinHandle, LocalSet, spawn_local};
+use tokio::task::{JoinHandle, LocalSet, spawn_local, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::bridge::{ControlEnd, Refusal, bridge};
@@ -18,10 +18,13 @@ use super::connection::{self, Routes};
 use super::console::ConsoleState;
 use super::context::Context;
 use super::disk::DiskReader;
+use super::pace::{Lane, PAUSE, Pace};
 use super::probes::MetricsCache;
+use super::silence::Silence;
 use super::tls::Certificates;
 use quorate_admin::status::Identity;
 use quorate_admin::vitals::Vitals;
+use quorate_io::net::eviction::{self, Candidate};
 use quorate_io::process::background;
 use quorate_sdk::config::Settings;
 use quorate_sdk::environment::error::NodeError;
@@ -29,13 +32,15 @@ use quorate_sdk::security::certificates::Credentials;
 
 /// One more connection evicts another, so idle clients cannot lock out a probe.
 const CONNECTIONS_MAX: usize = 256;
-/// A connection is evicted only at this age, so that clients that connect together take turns.
+/// A working connection is evicted only at this age, so that clients that connect together take turns.
 const GRACE: Duration = Duration::from_secs(1);
 const BACKLOG: u32 = 256;
 /// How often the end of the node is checked.
 const TICK: Duration = Duration::from_millis(50);
-/// Bounds the rate of connections, and so of TLS handshakes.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
+/// How often a full server looks for a place.
+const FULL_PAUSE: Duration = Duration::from_millis(4);
+// Idle connections make room as fast as new ones are accepted, so they keep no probe in the backlog.
+const _: () = assert!(eviction::SILENT.as_millis() <= CONNECTIONS_MAX as u128 * PAUSE.as_millis());
 /// How often the node's state and `http.certificate` are read without a request.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -88,7 +93,6 @@ impl HttpServer {
                 console: ConsoleState::default(),
                 certificates,
                 metrics: MetricsCache::default(),
-                turn: tokio::sync::Mutex::default(),
             }
         });
         let thread = thread
@@ -151,28 +155,43 @@ fn listen(address: SocketAddr) -> io::Result<(TcpListener, ParkedRuntime)> {
 struct Open {
     address: IpAddr,
     since: Instant,
+    silence: Rc<Silence>,
+    lane: Rc<Lane>,
     task: JoinHandle<()>,
 }
 
 /// Waits until a connection has ended or may be evicted. Returns whether it has evicted one.
 async fn make_room(open: &mut Vec<Open>) -> bool {
     loop {
+        if open.len() >= CONNECTIONS_MAX {
+            // After a stall of this thread, a request may be unread. The first yield polls the
+            // sockets, and the second lets their tasks run.
+            yield_now().await;
+            yield_now().await;
+        }
         open.retain(|it| !it.task.is_finished());
         if open.len() < CONNECTIONS_MAX {
             return false;
         }
-        let addresses: Vec<_> = open.iter().map(|it| it.address).collect();
-        let place = victim(&addresses);
-        let Some(left) = GRACE.checked_sub(open[place].since.elapsed()) else {
-            open.remove(place).task.abort();
+        let candidates = open.iter().enumerate().map(|(key, it)| Candidate {
+            key,
+            source: it.address,
+            is_idle: it.silence.has_lasted(eviction::SILENT),
+        });
+        if let Some(victim) = eviction::victim(candidates)
+            && (victim.is_idle || open[victim.key].since.elapsed() >= GRACE)
+        {
+            open.remove(victim.key).task.abort();
             return true;
-        };
-        sleep(left.min(TICK)).await;
+        }
+        sleep(FULL_PAUSE).await;
     }
 }
 
 async fn accept(listener: TcpListener, context: Rc<impl Routes>, ended: &AtomicBool) {
-    let mut open = Vec::new();
+    let mut open = Vec::<Open>::new();
+    let connections = Pace::default();
+    let requests = Rc::new(Pace::default());
     while !ended.load(Ordering::Acquire) {
         let (stream, peer) = match timeout(TICK, listener.accept()).await {
             Ok(Ok(accepted)) => accepted,
@@ -189,47 +208,58 @@ async fn accept(listener: TcpListener, context: Rc<impl Routes>, ended: &AtomicB
         let _ = stream.set_nodelay(true); // the connection also works without
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let context = Rc::clone(&context);
-        let task = async move { connection::serve(&*context, stream, peer).await };
-        open.push(Open { address: peer.ip(), since: Instant::now(), task: spawn_local(task) });
-        sleep(ACCEPT_PAUSE).await;
+        let since = Instant::now();
+        let silence = Rc::new(Silence::since(since));
+        let noted = Rc::clone(&silence);
+        let sibling = open.iter().find(|it| it.address == peer.ip());
+        let lane = sibling.map_or_else(|| Rc::new(Lane::new(&requests)), |it| Rc::clone(&it.lane));
+        let used = Rc::clone(&lane);
+        let task = async move { connection::serve(&*context, stream, peer, &noted, &used).await };
+        open.push(Open { address: peer.ip(), since, silence, lane, task: spawn_local(task) });
+        connections.turn().await;
     }
     // Lets the answer to `stop` leave.
-    sleep(ACCEPT_PAUSE).await;
-}
-
-/// The oldest connection of the address that has the most. `addresses` is in order of age, oldest first.
-fn victim(addresses: &[IpAddr]) -> usize {
-    let count = |place: &usize| addresses.iter().filter(|one| **one == addresses[*place]).count();
-    (0..addresses.len()).rev().max_by_key(count).unwrap_or(0)
+    sleep(PAUSE).await;
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn full_server_evicts_only_a_connection_that_has_had_its_grace() {
-        let runtime = Builder::new_current_thread().enable_time().build().unwrap();
-        LocalSet::new().block_on(&runtime, async {
-            let address = IpAddr::from([10, 0, 0, 1]);
-            let idle = |since| Open { address, since, task: spawn_local(std::future::pending()) };
-            // No stall of the host lets these age.
-            let young = Instant::now() + 3600 * GRACE;
-            let mut open: Vec<_> = (1..CONNECTIONS_MAX).map(|_| idle(young)).collect();
-            open.push(Open { address, since: young, task: spawn_local(async {}) });
-            assert!(!make_room(&mut open).await);
-            open.insert(0, idle(Instant::now() - GRACE));
-            assert!(make_room(&mut open).await);
-            assert!(open.iter().all(|it| it.since == young));
-        });
+    fn open(since: Instant, silence: Silence) -> Open {
+        let task = spawn_local(std::future::pending());
+        Open {
+            address: IpAddr::from([10, 0, 0, 1]),
+            since,
+            silence: Rc::new(silence),
+            lane: Rc::default(),
+            task,
+        }
     }
 
     #[test]
-    fn eviction_takes_the_oldest_connection_of_the_busiest_address() {
-        let of = |hosts: &[u8]| {
-            victim(&hosts.iter().map(|&host| IpAddr::from([10, 0, 0, host])).collect::<Vec<_>>())
-        };
-        assert_eq!(of(&[1, 2, 3, 2]), 1);
-        assert_eq!(of(&[1, 2, 3]), 0);
+    fn full_server_evicts_only_a_connection_that_is_idle_or_has_had_its_grace() {
+        let runtime = Builder::new_current_thread().enable_time().build().unwrap();
+        LocalSet::new().block_on(&runtime, async {
+            // No stall of the host lets these age.
+            let young = Instant::now() + 3600 * GRACE;
+            let working = |since| open(since, Silence::default());
+            let mut all: Vec<_> = (1..CONNECTIONS_MAX).map(|_| working(young)).collect();
+            all.push(Open { task: spawn_local(async {}), ..working(young) });
+            assert!(!make_room(&mut all).await);
+
+            all.push(open(young, Silence::since(young)));
+            assert!(timeout(TICK, make_room(&mut all)).await.is_err(), "the newcomer waits");
+
+            let old = Instant::now() - GRACE;
+            all[0] = working(old);
+            all[1] = open(young, Silence::since(Instant::now() - eviction::SILENT));
+            assert!(make_room(&mut all).await);
+            assert_eq!(all[0].since, old, "a long request outlasts an idle connection");
+
+            all.push(working(young));
+            assert!(make_room(&mut all).await);
+            assert!(all.iter().all(|it| it.since == young));
+        });
     }
 }

@@ -10,37 +10,26 @@ use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
 use super::state::Counters;
-use quorate_base::types::{Generation, Nanos};
+use quorate_base::types::Nanos;
 use quorate_io::net::interface;
-use quorate_journal::output::{Cursor, OutputReader, ReadError};
+use quorate_journal::output::OutputReader;
 use quorate_sdk::config::TransportSettings;
 use quorate_sdk::config::subscription::MoldSettings;
 use quorate_subscription::currency::Currency;
-use quorate_subscription::history::NOT_STARTED;
-use quorate_subscription::login::stream_view;
-use quorate_subscription::mold::{
-    self, Answer, Datagram, END_OF_SESSION, HEADER_BYTES, Header, RequestFilter,
-};
-use quorate_subscription::pacing::{RequestQueue, SessionEnd};
-use quorate_subscription::server::HEARTBEAT_NS;
-use quorate_subscription::sessions;
+use quorate_subscription::feed::Feed;
+use quorate_subscription::mold::{Datagram, HEADER_BYTES, RequestFilter};
+use quorate_subscription::pacing::RequestQueue;
 
-/// The most bytes published, and the most requests read, in one turn.
-const BATCH_BYTES: usize = 32 * 1024;
+/// The most requests read in one turn.
 const REQUESTS_PER_TURN: usize = 16;
 
 pub(super) struct Publisher {
     socket: UdpSocket,
     destination: SocketAddr,
-    datagram_bytes: usize,
     requests: RequestQueue,
-    cursor: Cursor,
-    generation: Generation,
+    feed: Feed,
     /// At most one batch that the socket has not taken yet.
     queue: VecDeque<Datagram>,
-    heartbeat_at: Nanos,
-    /// The previous session, if it ended while this node ran.
-    ended: Option<SessionEnd>,
     readable: bool,
 }
 
@@ -77,16 +66,12 @@ impl Publisher {
         Ok(Self {
             socket,
             destination,
-            datagram_bytes: transport.datagram_bytes,
             requests: RequestQueue::new(RequestFilter::new(
                 settings.networks.clone(),
                 settings.requests_per_second,
             )),
-            cursor: Cursor::new(settings.stream, output.next(settings.stream)),
-            generation: output.generation(),
+            feed: Feed::new(settings.stream, output, transport.datagram_bytes),
             queue: VecDeque::new(),
-            heartbeat_at: Nanos(0),
-            ended: None,
             readable: true,
         })
     }
@@ -113,12 +98,12 @@ impl Publisher {
         }
         let mut progressed = false;
         if self.queue.is_empty() {
-            match self.fill(output, currency.stale().is_none(), now) {
+            match self.feed.fill(output, &mut self.queue, currency.stale().is_none(), now) {
                 Ok(()) => progressed = true,
                 Err(error) => fail(counters, error),
             }
         }
-        if let Some(end) = self.ended.as_mut().and_then(|ended| ended.poll(now)) {
+        if let Some(end) = self.feed.end_of_session(now) {
             match self.socket.send_to(&end.to_bytes(), self.destination) {
                 Ok(_) => counters.mold_datagrams += 1,
                 Err(error) => fail(counters, error),
@@ -131,7 +116,8 @@ impl Publisher {
                 Err(error) => fail(counters, error),
             }
             self.queue.pop_front();
-            (self.heartbeat_at, progressed) = (now.plus(HEARTBEAT_NS), true);
+            self.feed.note_sent(now);
+            progressed = true;
         }
         for _ in 0..REQUESTS_PER_TURN {
             if self.readable {
@@ -139,46 +125,8 @@ impl Publisher {
             }
             self.answer_request(output, counters, now);
         }
-        let behind = self.cursor.next_number() < output.next(self.cursor.stream());
+        let behind = self.feed.is_behind(output);
         self.readable || progressed && behind && self.queue.is_empty()
-    }
-
-    fn fill(&mut self, output: &mut OutputReader, is_current: bool, now: Nanos) -> io::Result<()> {
-        if self.generation == NOT_STARTED {
-            self.generation = output.generation();
-            if self.generation == NOT_STARTED {
-                return Ok(());
-            }
-        }
-        let (stream, first) = (self.cursor.stream(), self.cursor.next_number());
-        let session = sessions::name(stream, self.generation, &output.lineage().0);
-        let (queue, bytes_max) = (&mut self.queue, self.datagram_bytes);
-        let read = output.read(&mut self.cursor, BATCH_BYTES, |number, message| {
-            if !queue.back_mut().is_some_and(|last| last.push(message, bytes_max)) {
-                let mut datagram = Datagram::new(session, number);
-                datagram.push(message, bytes_max);
-                queue.push_back(datagram);
-            }
-        });
-        if output.generation() != self.generation {
-            self.queue.clear();
-            self.cursor = Cursor::new(stream, first);
-            let view = stream_view(output, stream, 0)?;
-            let last = view.last_in(self.generation, &mut |at| output.stamp_from(stream, at))?;
-            let end = Header { session, number: last.saturating_add(1), count: END_OF_SESSION };
-            (self.generation, self.ended) = (view.history.generation, Some(SessionEnd::new(end)));
-            return Ok(());
-        }
-        match read {
-            // Receivers see the gap, and can request it from another node.
-            Err(ReadError::TooOld { oldest }) => self.cursor = Cursor::new(stream, oldest),
-            Err(ReadError::Io(error)) => return Err(error),
-            Ok(0) if is_current && now >= self.heartbeat_at => {
-                self.queue.push_back(Datagram::new(session, first));
-            }
-            Ok(_) => {}
-        }
-        Ok(())
     }
 
     fn read_request(&mut self, counters: &mut Counters) {
@@ -193,37 +141,12 @@ impl Publisher {
 
     fn answer_request(&mut self, output: &mut OutputReader, counters: &mut Counters, now: Nanos) {
         let Some((from, request)) = self.requests.pop(now) else { return };
-        match self.answer(&request, output).map(|answer| self.socket.send_to(&answer, from)) {
-            Some(Ok(bytes)) => {
-                self.requests.filter.charge(((bytes - 1) / self.datagram_bytes) as u64);
+        match self.feed.answer(&request, output) {
+            Ok(Some(answer)) if self.socket.send_to(&answer, from).is_ok() => {
+                self.requests.filter.charge(self.feed.surcharge(&answer));
                 counters.mold_requests += 1;
             }
             _ => counters.mold_requests_ignored += 1,
-        }
-    }
-
-    fn answer(&self, request: &[u8], output: &mut OutputReader) -> Option<Vec<u8>> {
-        let stream = self.cursor.stream();
-        let view = stream_view(output, stream, 0).ok()?;
-        let stamps = &mut |number| output.stamp_from(stream, number);
-        let last_valid = |claim| view.last_requestable(view.generation_of(claim)?, stamps).ok();
-        let wanted = match mold::answer_within(request, &view.history, last_valid)? {
-            Answer::Notice(header) => return Some(header.to_bytes().into()),
-            Answer::Messages(header) => header,
-        };
-        let (mut datagram, mut full) = (Datagram::new(wanted.session, wanted.number), false);
-        let mut cursor = Cursor::new(stream, wanted.number);
-        let read = output.read(&mut cursor, self.datagram_bytes, |_, message| {
-            full = full
-                || datagram.header().count == wanted.count
-                || !datagram.push(message, self.datagram_bytes);
-        });
-        match read {
-            Ok(1..) => Some(datagram.bytes().into()),
-            Err(ReadError::TooOld { oldest }) => {
-                Some(Header { number: oldest, count: 0, ..wanted }.to_bytes().into())
-            }
-            _ => None,
         }
     }
 }

@@ -7,7 +7,7 @@ mod trunks;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, AsRawFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,6 +32,7 @@ use quorate_base::link::Shared;
 use quorate_base::types::Nanos;
 use quorate_control::election::Mutants;
 use quorate_io::clock::SystemClock;
+use quorate_io::net::eviction::{self, Candidate};
 use quorate_io::process::open_files;
 use quorate_io::wake::{Parker, parking};
 use quorate_journal::output::OutputReader;
@@ -51,6 +52,8 @@ use quorate_subscription::notice::Refusal;
 use quorate_subscription::server::{Connection, Phase, Request};
 
 const ACCEPTS_PER_TURN: usize = 32;
+/// An eviction looks at this many of the oldest connections that have not logged in, which bounds its cost.
+const CANDIDATES_MAX: usize = 512;
 /// The shortest queue of connections that wait to be accepted.
 const BACKLOG_MIN: usize = 1024;
 /// Each subscriber of the log has a read buffer of up to one entry, and open files.
@@ -107,7 +110,8 @@ pub(crate) struct Server {
     peers: BTreeMap<Token, Peer>,
     last_token: Token,
     trunks: Trunks,
-    anonymous: BTreeSet<Token>,
+    /// The connections that have not logged in, and when each was accepted.
+    anonymous: BTreeMap<Token, Nanos>,
     subscribers: BTreeSet<(StreamName, Token)>,
     /// The peers to serve in this turn.
     runnable: BTreeSet<Token>,
@@ -168,7 +172,7 @@ impl Server {
             peers: BTreeMap::new(),
             last_token: WAKER,
             trunks: Trunks::default(),
-            anonymous: BTreeSet::new(),
+            anonymous: BTreeMap::new(),
             subscribers: BTreeSet::new(),
             runnable: BTreeSet::new(),
             held: BTreeSet::new(),
@@ -326,13 +330,15 @@ impl Server {
     }
 
     fn add(&mut self, tcp: TcpStream, address: SocketAddr, now: Nanos) -> io::Result<()> {
-        // The oldest is closed, so that idle connections cannot lock out subscribers.
+        let candidates = self.anonymous.iter().take(CANDIDATES_MAX).filter_map(|(token, since)| {
+            Some(candidate(*token, self.peers.get(token)?.address, now.since(*since)))
+        });
         if self.connections() >= self.capacity.connections
-            && let Some(oldest) = self.anonymous.first().copied()
-            && let Some(peer) = self.peers.remove(&oldest)
+            && let Some(victim) = eviction::victim(candidates)
+            && let Some(peer) = self.peers.remove(&victim.key)
         {
             let text = "too many connections are waiting to log in";
-            self.turn_away(oldest, peer, text, now);
+            self.turn_away(victim.key, peer, text, now);
         }
         let has_room = self.capacity.allows_descriptor(tcp.as_raw_fd().unsigned_abs() as usize);
         SockRef::from(&tcp).set_send_buffer_size(SEND_BUFFER_BYTES)?;
@@ -345,7 +351,7 @@ impl Server {
         self.last_token = token;
         if has_room {
             self.peers.insert(token, peer);
-            self.anonymous.insert(token);
+            self.anonymous.insert(token, now);
             self.runnable.insert(token);
         } else {
             self.turn_away(token, peer, "the node is near its limit of open files", now);
@@ -422,6 +428,12 @@ impl Server {
             self.counters.last_refusal = format!("{}: {}", peer.address, refusal.text);
         }
     }
+}
+
+/// A connection on which nobody has logged in for `waited_ns`.
+fn candidate(key: Token, address: SocketAddr, waited_ns: u64) -> Candidate<Token, IpAddr> {
+    let is_idle = Duration::from_nanos(waited_ns) >= eviction::STALLED;
+    Candidate { key, source: address.ip(), is_idle }
 }
 
 /// The server's keys, limits and files, as a login needs them.

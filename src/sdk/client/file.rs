@@ -79,6 +79,10 @@ pub struct ClientConfig {
     /// its number fails. [`Client::take_over`](crate::client::shared::Client::take_over) is simpler, and needs no
     /// record of what was sent.
     pub resume: Option<SessionTicket>,
+    /// Whether dropping a [`Client`](crate::client::shared::Client) leaves its session open, as it does
+    /// after [`Client::ticket`](crate::client::shared::Client::ticket). Closing the client still ends
+    /// the session. The default is `false`.
+    pub keep_session: bool,
     /// Whether a [`Client`](crate::client::shared::Client) stops when the cluster has expired its session. By default
     /// its next request opens a new session.
     pub stop_on_expiry: bool,
@@ -179,6 +183,7 @@ impl ClientConfig {
             path: None,
             session_timeout: Duration::from_nanos(SESSION_TIMEOUT_NS_DEFAULT),
             resume: None,
+            keep_session: false,
             stop_on_expiry: false,
             strict_order: false,
             gathers: true,
@@ -315,6 +320,7 @@ impl ClientConfig {
             path: Some(path.to_owned()),
             session_timeout: Duration::from_nanos(SESSION_TIMEOUT_NS_DEFAULT),
             resume: None,
+            keep_session: false,
             stop_on_expiry: false,
             strict_order: false,
             gathers: fields.gather.unwrap_or(true),

@@ -59,7 +59,7 @@ pub const fn key_user(kind: KeyKind) -> &'static [u8] {
 #[must_use]
 pub fn key_password(key: &Key) -> Password {
     const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
-    let tag = key.tag(&[b"subscribe"]);
+    let tag = key.highway_hash(&[b"subscribe"]);
     core::array::from_fn(|index| DIGITS[(tag >> (5 * index)) as usize % DIGITS.len()])
 }
 

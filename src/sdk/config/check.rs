@@ -183,6 +183,9 @@ fn fit(layers: &ConfigBuilder, values: &Values, errors: &mut Vec<ConfigError>) {
     if let Err((name, rule)) = super::http::read(&|name| Reader(layers).value(name)) {
         wrong(name, rule);
     }
+    if let Err((name, rule)) = super::identities::read(&|name| Reader(layers).value(name)) {
+        wrong(name, rule);
+    }
     if let Err((name, rule)) = super::systemd::read(&|name| Reader(layers).value(name)) {
         wrong(name, rule);
     }

@@ -379,6 +379,24 @@ pub const KEYS: &[Key] = &[
         "Record per-stage latency timestamps for one entry in N, for `quorate trace`. Rounded up to a power of two; 0 disables.",
     ),
     key(
+        "node.identity_sessions_max",
+        number(1, SESSIONS_MAX as u64, "sessions"),
+        Default::Absent("only group.sessions_max applies"),
+        "Maximum number of open sessions of each client identity. The leader's value applies, so give all nodes the same value, and likewise for the next two keys.",
+    ),
+    key(
+        "node.identity_sessions_max_of",
+        ValueKind::Text(4096),
+        Default::Absent("every identity has node.identity_sessions_max"),
+        "Identities with a higher or lower limit, with commas between: `gateway=500, guest=2`.",
+    ),
+    key(
+        "node.anonymous_sessions_max",
+        number(1, SESSIONS_MAX as u64, "sessions"),
+        Default::Absent("only group.sessions_max applies"),
+        "Maximum number of open sessions of all clients without a credential together.",
+    ),
+    key(
         "keys.file",
         ValueKind::Path,
         Default::Absent("datagrams are not authenticated"),
@@ -556,7 +574,7 @@ pub const KEYS: &[Key] = &[
         "catch_up.bytes_per_second",
         bytes(1 << 20, 1 << 40),
         Default::Number(CATCH_UP_BYTES_PER_SECOND_DEFAULT),
-        "Rate limit for sending log segments and snapshots to lagging nodes, in total. Each also gets twice the log's growth. Does not apply to a node that is about to lead.",
+        "Rate limit for sending log segments and snapshots to lagging nodes, in total. Each also gets twice the log's growth. Does not apply while the cluster cannot commit.",
     ),
     key(
         "edge.listen",

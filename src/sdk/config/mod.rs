@@ -25,6 +25,7 @@ mod drill;
 mod enums;
 mod error;
 pub mod http;
+mod identities;
 pub mod inherit;
 mod keys;
 mod layers;

@@ -266,6 +266,10 @@ impl<S: DatagramSocket> Network for SocketNetwork<S> {
         self.members.extend(members);
     }
 
+    fn offers_aegis(&self) -> bool {
+        self.guard.offers_aegis()
+    }
+
     fn body_bytes(&self, prefix: usize) -> usize {
         self.datagram_bytes.saturating_sub(DATAGRAM_HEADER_BYTES + prefix + self.guard.tag_bytes())
     }

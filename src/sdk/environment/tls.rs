@@ -166,6 +166,13 @@ impl TlsStream {
         Self { tcp, tls, credentials, input, waiting: 0..0, heard: false }
     }
 
+    /// Whether the peer has yet to send its first byte.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        !self.heard
+    }
+
     /// Exports keying material that only the two ends know. Returns `None` during the handshake.
     #[must_use]
     pub fn exported(&self, label: &[u8], context: &[u8]) -> Option<[u8; 32]> {

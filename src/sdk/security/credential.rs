@@ -81,6 +81,13 @@ impl Credential {
         &self.password
     }
 
+    /// The key that signs this credential's tokens for the HTTP gateway.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn http_token_key(&self) -> [u8; 32] {
+        hmac_sha256(&self.secret.expose(), &[b"http-token"])
+    }
+
     /// Derives a credential from an identity key.
     #[doc(hidden)]
     #[must_use]
@@ -229,6 +236,10 @@ mod tests {
         let credential: Credential = file().parse().unwrap();
         assert!(credential.to_toml().contains("7946b33e1cedb6f86fb21c41409c2e13"));
         assert_eq!((credential.soup_user(), credential.soup_password()), ("alice", "jeseuhtnoq"));
+        assert_eq!(
+            hex::encode(&credential.http_token_key()[..16]),
+            "8dc575fbf6b293f63f9394423800660f"
+        );
     }
 
     #[test]

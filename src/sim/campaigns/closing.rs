@@ -14,6 +14,7 @@ use crate::faults::nemesis::Phase;
 use crate::faults::{Fault, Strike};
 use crate::features::Feature;
 use crate::host::machine::{Part, Started};
+use crate::world::actor::{Actor, Turn};
 use crate::world::{Event, World};
 use quorate_base::frame::controls::Who;
 use quorate_base::types::{Nanos, NodeId, Position, Sequence};
@@ -40,6 +41,10 @@ pub(crate) struct GroupEnd {
 }
 
 impl GroupEnd {
+    pub(crate) fn of(world: &World) -> Turn<Self> {
+        world.group_end.as_ref().expect("the phase has begun").lend()
+    }
+
     pub(crate) fn has_ended(&self, node: usize) -> bool {
         self.ended[node].is_some()
     }
@@ -61,174 +66,171 @@ impl GroupEnd {
             _ => Ok(()),
         }
     }
-}
-
-impl World {
-    /// Begins the phase, after the cluster has converged.
-    pub(crate) fn begin_closing(&mut self) -> Result<(), Violation> {
-        self.paths.heal();
-        let voters = self.voters();
-        let is_one_down = voters.count() == 1 && self.plan.chance("stop-without-observer", 70);
-        let left_out = (0..self.plan.nodes).find(|node| is_one_down && !voters.has(*node));
-        self.group_end = Some(GroupEnd {
-            ended: vec![None; self.plan.nodes],
-            by_hand: vec![false; self.plan.nodes],
-            left_out,
-            struck: false,
-            heals_at: None,
-            all_at: None,
-        });
-        if let Some(node) = left_out {
-            self.stop_by_hand(node);
-        }
-        for client in &mut self.clients {
-            client.budget += COMMANDS;
-        }
-        (0..self.clients.len()).for_each(|client| self.wake_client(client, self.now));
-        self.enter(Phase::Closing { until: self.now.plus(CLOSE_NS) })
-    }
-
-    fn group_end(&mut self) -> &mut GroupEnd {
-        self.group_end.as_mut().expect("it is being stopped")
-    }
 
     /// Checks the progress of the stop, and acts as the operator.
-    pub(crate) fn see_closing(&mut self, until: Nanos) -> Result<(), Violation> {
-        let now = self.now;
-        if self.group_end().heals_at.take_if(|at| now >= *at).is_some() {
-            self.paths.heal();
+    pub(crate) fn see_closing(&mut self, world: &mut World, until: Nanos) -> Result<(), Violation> {
+        let now = world.now;
+        if self.heals_at.take_if(|at| now >= *at).is_some() {
+            world.paths.heal();
         }
-        let nodes = 0..self.plan.nodes;
-        let down = |node: usize| self.machines[node].process.is_none();
-        if nodes.clone().all(down) && nodes.clone().all(|node| self.group_end().has_ended(node)) {
-            return self.all_have_ended();
+        let nodes = 0..world.plan.nodes;
+        let down = |node: usize| world.machines[node].process.is_none();
+        if nodes.clone().all(down) && nodes.clone().all(|node| self.has_ended(node)) {
+            return self.all_have_ended(world);
         }
-        if let Some(leader) = self.leader()
-            && !self.process(leader).controller.is_stopping_cluster()
+        if let Some(leader) = world.leader()
+            && !world.process(leader).controller.is_stopping_cluster()
         {
             // The stop was not requested yet, or was abandoned. The operator restarts any stopped node.
-            let left_out = self.group_end().left_out;
+            let left_out = self.left_out;
             for node in nodes.filter(|node| Some(*node) != left_out) {
-                self.group_end().by_hand[node] = false;
-                if self.group_end().ended[node].take().is_some() {
-                    self.schedule(now.plus(1), Event::Start(node));
+                self.by_hand[node] = false;
+                if self.ended[node].take().is_some() {
+                    world.schedule(now.plus(1), Event::Start(node));
                 }
             }
-            self.ask_to_end(leader);
-        } else if now >= until && self.group_end().struck {
+            self.ask_to_end(world, leader);
+        } else if now >= until && self.struck {
             // A node that restarted while the others stopped is waiting for them. The operator stops it.
-            for node in nodes.filter(|&node| !self.group_end().has_ended(node)).collect::<Vec<_>>()
-            {
-                self.stop_by_hand(node);
+            for node in nodes.filter(|&node| !self.has_ended(node)).collect::<Vec<_>>() {
+                self.stop_by_hand(world, node);
             }
         }
-        self.look_again(until.plus(Nanos::SECOND), Phase::Closing { until })
+        world.look_again(until.plus(Nanos::SECOND), Phase::Closing { until })
     }
 
-    fn stop_by_hand(&mut self, node: usize) {
-        let Some(process) = &self.machines[node].process else { return };
+    fn stop_by_hand(&mut self, world: &mut World, node: usize) {
+        let Some(process) = &world.machines[node].process else { return };
         let tail = process.core.observe().tail;
-        self.group_end().ended[node] = Some((tail.position, tail.sequence));
-        self.group_end().by_hand[node] = true;
-        self.stop(node);
+        self.ended[node] = Some((tail.position, tail.sequence));
+        self.by_hand[node] = true;
+        world.stop(node);
     }
 
     /// Requests the stop if the leader hears all nodes that run, and may inject one fault.
-    fn ask_to_end(&mut self, leader: usize) {
-        let nodes = self.plan.nodes;
-        let local = self.machines[leader].clock.local(self.now);
-        let down = self.group_end().left_out.map(|node| NodeId(node as u16));
-        let controller = &mut self.process(leader).controller;
+    fn ask_to_end(&mut self, world: &mut World, leader: usize) {
+        let nodes = world.plan.nodes;
+        let local = world.machines[leader].clock.local(world.now);
+        let down = self.left_out.map(|node| NodeId(node as u16));
+        let controller = &mut world.process(leader).controller;
         if controller.left_out_of_stop(local) != down.as_slice()
             || controller.stop_cluster(local, Who::default()).is_err()
         {
             return;
         }
-        self.trace.line(self.now, || format!("node {leader}: is to end the group"));
-        self.wake_soon(leader, Part::Control);
-        let node = self.nemesis.random.below(nodes as u64) as usize;
-        let soon = self.now.plus(self.nemesis.random.below(5 * Nanos::MILLISECOND));
-        match self.nemesis.random.below(8) {
-            _ if self.group_end().struck => {}
+        world.trace.line(world.now, || format!("node {leader}: is to end the group"));
+        world.wake_soon(leader, Part::Control);
+        let node = world.nemesis.random.below(nodes as u64) as usize;
+        let soon = world.now.plus(world.nemesis.random.below(5 * Nanos::MILLISECOND));
+        match world.nemesis.random.below(8) {
+            _ if self.struck => {}
             0 | 1 => {
-                self.group_end().struck = true;
-                let (life, down_ns) = (self.machines[node].life, 100 * Nanos::MILLISECOND);
-                self.schedule(soon, Event::Die { node, life, down_ns });
+                self.struck = true;
+                let (life, down_ns) = (world.machines[node].life, 100 * Nanos::MILLISECOND);
+                world.schedule(soon, Event::Die { node, life, down_ns });
             }
             2 => {
                 // Either shorter or longer than the leader waits for a missing node.
                 let out_ns = [Nanos::SECOND / 2, 12 * Nanos::SECOND][node % 2];
-                (self.group_end().struck, self.group_end().heals_at) =
-                    (true, Some(self.now.plus(out_ns)));
+                (self.struck, self.heals_at) = (true, Some(world.now.plus(out_ns)));
                 let (fault, aimed, other) = (Fault::Isolate, false, node);
-                self.cut(&Strike { fault, aimed, node, other, sides: 0, lasts_ns: 0 }, true);
+                world.cut(&Strike { fault, aimed, node, other, sides: 0, lasts_ns: 0 }, true);
             }
             _ => {}
         }
         // A previously isolated node in a newer term is unreachable too, and the leader cannot know.
-        let leadership = self.process(leader).core.observe().fence;
-        let mut all = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+        let leadership = world.process(leader).core.observe().fence;
+        let mut all = world.machines.iter().filter_map(|machine| machine.process.as_ref());
         let left = all.any(|process| process.core.observe().fence > leadership);
-        self.group_end().struck |= left;
+        self.struck |= left;
     }
 
     /// Stops a node whose controller has found that the cluster ends at `end`.
-    pub(crate) fn stop_with_cluster(&mut self, node: usize, end: (Position, Sequence)) {
-        self.trace.line(self.now, || format!("node {node}: ends with its group"));
-        self.group_end().ended[node] = Some(end);
-        self.stop(node);
+    pub(crate) fn stop_with_cluster(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        end: (Position, Sequence),
+    ) {
+        world.trace.line(world.now, || format!("node {node}: ends with its group"));
+        self.ended[node] = Some(end);
+        world.stop(node);
     }
 
     /// Checks that all nodes stopped at one position, then cuts the power and restarts them.
-    fn all_have_ended(&mut self) -> Result<(), Violation> {
-        let nodes = self.plan.nodes;
-        let end = self.group_end();
-        let ended: Vec<_> = end.ended.iter().flatten().copied().collect();
+    fn all_have_ended(&mut self, world: &mut World) -> Result<(), Violation> {
+        let nodes = world.plan.nodes;
+
+        let ended: Vec<_> = self.ended.iter().flatten().copied().collect();
         let last = ended.iter().copied().max();
-        let by_themselves = ended.iter().zip(&end.by_hand).filter(|(_, by_hand)| !**by_hand);
+        let by_themselves = ended.iter().zip(&self.by_hand).filter(|(_, by_hand)| !**by_hand);
         if by_themselves.map(|(end, _)| Some(*end)).any(|end| end != last) {
             let text = format!("the group was stopped, and its nodes end at {ended:?}");
             return Err(Violation::new("one_end", text));
         }
-        end.all_at = Some(ended.iter().map(|(position, _)| *position).collect());
-        end.ended = vec![None; nodes];
-        self.coverage.hit("group-stopped", 1);
-        for node in 0..self.plan.nodes {
-            let seed = self.nemesis.random.next_u64();
-            self.power_off(node, seed);
+        self.all_at = Some(ended.iter().map(|(position, _)| *position).collect());
+        self.ended = vec![None; nodes];
+        world.coverage.hit("group-stopped", 1);
+        for node in 0..world.plan.nodes {
+            let seed = world.nemesis.random.next_u64();
+            world.power_off(node, seed);
         }
-        self.change_who_votes();
-        self.enter(Phase::Calm)
+        change_who_votes(world);
+        world.enter(Phase::Calm)
     }
+}
 
-    /// Changes one node from observer to voter, or the reverse, in every node's configuration. A member
-    /// list in the log takes precedence over it.
-    fn change_who_votes(&mut self) {
-        let several = self.plan.voters().count() > 2;
-        let observer = self.plan.observers.iter().position(|observes| *observes);
-        // With sites, the configured roles say which site a node is at.
-        // The first site comes with a logged member list, which a new configuration does not change.
-        let has_sites = self.plan.sites || self.plan.uses(Feature::FirstSite);
-        if self.plan.solo || has_sites || observer.is_none() {
+/// Begins the phase, after the cluster has converged.
+pub(crate) fn begin_closing(world: &mut World) -> Result<(), Violation> {
+    world.paths.heal();
+    let voters = world.voters();
+    let is_one_down = voters.count() == 1 && world.plan.chance("stop-without-observer", 70);
+    let left_out = (0..world.plan.nodes).find(|node| is_one_down && !voters.has(*node));
+    world.group_end = Some(Actor::new(GroupEnd {
+        ended: vec![None; world.plan.nodes],
+        by_hand: vec![false; world.plan.nodes],
+        left_out,
+        struck: false,
+        heals_at: None,
+        all_at: None,
+    }));
+    if let Some(node) = left_out {
+        GroupEnd::of(world).stop_by_hand(world, node);
+    }
+    for client in &mut world.clients {
+        client.budget += COMMANDS;
+    }
+    (0..world.clients.len()).for_each(|client| world.wake_client(client, world.now));
+    world.enter(Phase::Closing { until: world.now.plus(CLOSE_NS) })
+}
+
+/// Changes one node from observer to voter, or the reverse, in every node's configuration. A member
+/// list in the log takes precedence over it.
+fn change_who_votes(world: &mut World) {
+    let several = world.plan.voters().count() > 2;
+    let observer = world.plan.observers.iter().position(|observes| *observes);
+    // With sites, the configured roles say which site a node is at.
+    // The first site comes with a logged member list, which a new configuration does not change.
+    let has_sites = world.plan.sites || world.plan.uses(Feature::FirstSite);
+    if world.plan.solo || has_sites || observer.is_none() {
+        return;
+    }
+    let node = if several {
+        let last = world.plan.voters().filter(|node| world.plan.is_electable(*node)).last();
+        last.expect("somebody leads")
+    } else {
+        observer.expect("just seen")
+    };
+    let votes = core::mem::replace(&mut world.plan.observers[node], false);
+    if !votes {
+        world.plan.observers[node] = true;
+        if !(0..world.plan.nodes).any(|node| world.plan.is_electable(node)) {
+            world.plan.observers[node] = false;
             return;
         }
-        let node = if several {
-            let last = self.plan.voters().filter(|node| self.plan.is_electable(*node)).last();
-            last.expect("somebody leads")
-        } else {
-            observer.expect("just seen")
-        };
-        let votes = core::mem::replace(&mut self.plan.observers[node], false);
-        if !votes {
-            self.plan.observers[node] = true;
-            if !(0..self.plan.nodes).any(|node| self.plan.is_electable(node)) {
-                self.plan.observers[node] = false;
-                return;
-            }
-        }
-        let what = if votes { "set-to-vote" } else { "set-to-observe" };
-        self.coverage.hit(what, 1);
-        self.trace.line(self.now, || format!("node {node}: {what}"));
-        self.checks.configured(&self.plan);
     }
+    let what = if votes { "set-to-vote" } else { "set-to-observe" };
+    world.coverage.hit(what, 1);
+    world.trace.line(world.now, || format!("node {node}: {what}"));
+    world.checks.configured(&world.plan);
 }

@@ -12,6 +12,7 @@ use crate::features::Feature;
 use crate::workload::client::{ClientResult, Ended};
 use crate::workload::load::{BATCH_COMMANDS_MAX, CLIENTS_MAX};
 use crate::world::World;
+use crate::world::actor::{Actor, Turn};
 use crate::world::plan::Plan;
 use quorate_base::types::{Leadership, Nanos};
 
@@ -37,6 +38,10 @@ pub(crate) struct Contention {
 }
 
 impl Contention {
+    pub(crate) fn of(world: &World) -> Turn<Self> {
+        world.contention.as_ref().expect("the phase has begun").lend()
+    }
+
     /// After a command that finds no room, a session in strict order gets cheap refusals. The leader
     /// must then learn its cost again, as after any cheap commands.
     pub(crate) fn record_reply(&mut self, now: Nanos, client: usize, ended: &Ended) {
@@ -61,68 +66,68 @@ impl Plan {
     }
 }
 
-impl World {
-    pub(crate) fn begin_contention(&mut self) -> Result<(), Violation> {
-        self.paths.heal();
-        let writers = (self.plan.clients - self.plan.readers) as u64;
-        let modest = self.plan.readers + self.nemesis.random.below(writers) as usize;
-        self.contention = Some(Contention {
-            modest,
-            usual: Box::new(self.plan.clone()),
-            leadership: None,
-            from: self.now,
-            until: self.now.plus(LEARNING_NS + LOAD_NS),
-        });
-        let commands = if self.plan.uses(Feature::Batches) { BATCH_COMMANDS_MAX } else { 1 };
-        self.plan.load.cost_ns = [SLOW_NS / commands; CLIENTS_MAX];
-        self.plan.load.cost_ns[modest] = CHEAP_NS;
-        self.plan.think_ns = SLOW_NS;
-        // A leader that is short of memory logs waiting commands without a turn.
-        self.plan.command_bytes_max = self.plan.command_bytes_max.min(64);
-        // A channel stands still for ten retransmissions while it finds a small MTU, whatever its share is.
-        if let Some(network) = &mut self.plan.odd_network {
-            network.mtu.fill(usize::MAX);
-        }
-        // A query holds up its own session until the leader has heard a quorum.
-        self.clients[modest].queries = false;
-        for client in 0..self.plan.clients {
-            self.clients[client].next_at = self.now;
-            self.wake_client(client, self.now);
-        }
-        self.enter(Phase::Contended)
-    }
+impl Contention {
+    pub(crate) fn see_contention(&mut self, world: &mut World) -> Result<(), Violation> {
+        let leadership = world.leader().map(|node| world.process(node).core.observe().fence);
 
-    pub(crate) fn see_contention(&mut self) -> Result<(), Violation> {
-        let leadership = self.leader().map(|node| self.process(node).core.observe().fence);
-        let phase = self.contention.as_mut().expect("the phase has begun");
-        if self.now >= phase.until {
-            self.plan = (*phase.usual).clone();
-            self.clients[phase.modest].queries = true;
-            self.clients.iter_mut().for_each(|client| client.allow(0));
-            return self.enter(Phase::Calm);
+        if world.now >= self.until {
+            world.plan = (*self.usual).clone();
+            world.clients[self.modest].queries = true;
+            world.clients.iter_mut().for_each(|client| client.allow(0));
+            return world.enter(Phase::Calm);
         }
         // A failback, or a crash that was still pending, makes every client wait.
-        if core::mem::replace(&mut phase.leadership, leadership) != leadership {
-            phase.from = self.now.plus(LEARNING_NS);
+        if core::mem::replace(&mut self.leadership, leadership) != leadership {
+            self.from = world.now.plus(LEARNING_NS);
         }
-        let is_learning = self.now < phase.from || leadership.is_none();
-        for (number, client) in self.clients.iter_mut().enumerate() {
-            let is_held = is_learning && number != phase.modest;
-            let requests = if is_held { LEARNING_REQUESTS } else { self.plan.in_flight as u64 };
+        let is_learning = world.now < self.from || leadership.is_none();
+        for (number, client) in world.clients.iter_mut().enumerate() {
+            let is_held = is_learning && number != self.modest;
+            let requests = if is_held { LEARNING_REQUESTS } else { world.plan.in_flight as u64 };
             client.allow(requests.saturating_sub(client.unanswered()));
         }
-        if let Some(sent_at) = self.clients[phase.modest].waits_since().filter(|_| !is_learning) {
-            self.coverage.hit("modest-client-waits", 1);
-            let waited_ns = self.now.since(sent_at.max(phase.from));
-            if waited_ns > self.plan.fair_wait_ns() {
+        if let Some(sent_at) = world.clients[self.modest].waits_since().filter(|_| !is_learning) {
+            world.coverage.hit("modest-client-waits", 1);
+            let waited_ns = world.now.since(sent_at.max(self.from));
+            if waited_ns > world.plan.fair_wait_ns() {
                 let text = format!(
                     "client {} sends only cheap commands, and has waited for {} ms",
-                    phase.modest,
+                    self.modest,
                     waited_ns / MS
                 );
                 return Err(Violation::new("fairness", text));
             }
         }
-        self.look_again(Nanos(u64::MAX), Phase::Contended)
+        world.look_again(Nanos(u64::MAX), Phase::Contended)
     }
+}
+
+pub(crate) fn begin_contention(world: &mut World) -> Result<(), Violation> {
+    world.paths.heal();
+    let writers = (world.plan.clients - world.plan.readers) as u64;
+    let modest = world.plan.readers + world.nemesis.random.below(writers) as usize;
+    world.contention = Some(Actor::new(Contention {
+        modest,
+        usual: Box::new(world.plan.clone()),
+        leadership: None,
+        from: world.now,
+        until: world.now.plus(LEARNING_NS + LOAD_NS),
+    }));
+    let commands = if world.plan.uses(Feature::Batches) { BATCH_COMMANDS_MAX } else { 1 };
+    world.plan.load.cost_ns = [SLOW_NS / commands; CLIENTS_MAX];
+    world.plan.load.cost_ns[modest] = CHEAP_NS;
+    world.plan.think_ns = SLOW_NS;
+    // A leader that is short of memory logs waiting commands without a turn.
+    world.plan.command_bytes_max = world.plan.command_bytes_max.min(64);
+    // A channel stands still for ten retransmissions while it finds a small MTU, whatever its share is.
+    if let Some(network) = &mut world.plan.odd_network {
+        network.mtu.fill(usize::MAX);
+    }
+    // A query holds up its own session until the leader has heard a quorum.
+    world.clients[modest].queries = false;
+    for client in 0..world.plan.clients {
+        world.clients[client].next_at = world.now;
+        world.wake_client(client, world.now);
+    }
+    world.enter(Phase::Contended)
 }

@@ -13,6 +13,7 @@ use crate::faults::nemesis::{PROGRESS_NS, Phase};
 use crate::faults::{Fault, Strike};
 use crate::host::machine::{Alone, GROUP, Machine, Part, Stopping};
 use crate::world::World;
+use crate::world::actor::{Actor, Turn};
 use crate::world::plan::Plan;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Leadership, Nanos};
@@ -61,7 +62,7 @@ impl Machine {
         Modes {
             wait: files.wait(promised),
             restored: files.restored.get(),
-            unreported: files.unreported.get(),
+            unreported: files.unreported(),
             ..modes
         }
     }
@@ -75,90 +76,96 @@ impl Machine {
     }
 }
 
-impl World {
-    fn lost(&mut self) -> &mut Lost {
-        self.lost.as_mut().expect("the phase has begun")
-    }
-
+impl Lost {
     /// Cuts the survivor off from the log, so that it sees no quorum although there is one. Returns
     /// false if some voter cannot vote.
-    pub(crate) fn begin_doubt(&mut self) -> Result<bool, Violation> {
+    pub(crate) fn begin_doubt(&mut self, world: &mut World) -> Result<bool, Violation> {
         let votes = |node: usize| {
-            let process = self.machines[node].process.as_ref();
+            let process = world.machines[node].process.as_ref();
             process.is_some_and(|it| it.controller.election().standing() == VoterStatus::Clean)
         };
-        if !self.plan.voters().all(votes) {
+        if !world.plan.voters().all(votes) {
             return Ok(false);
         }
-        let (fault, node) = (Fault::DataCut, self.lost().survivor);
-        self.cut(&Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 }, true);
-        self.enter(Phase::Lost(Stage::Doubt { until: self.now.plus(DOUBT_NS) }))?;
+        let (fault, node) = (Fault::DataCut, self.survivor);
+        world.cut(&Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 }, true);
+        let until = world.now.plus(DOUBT_NS);
+        world.set_phase(Phase::Lost(Stage::Doubt { until }));
+        self.see_doubt(world, until)?;
         Ok(true)
     }
 
     /// Asks for a plan, until the other members' answers have refused it.
-    pub(crate) fn see_doubt(&mut self, until: Nanos) -> Result<(), Violation> {
-        let survivor = self.lost().survivor;
-        let process = self.machines[survivor].process.as_ref();
+    pub(crate) fn see_doubt(&mut self, world: &mut World, until: Nanos) -> Result<(), Violation> {
+        let survivor = self.survivor;
+        let process = world.machines[survivor].process.as_ref();
         let polls = process.is_some_and(|process| !process.controller.view().quorum());
-        match self.plan_recovery() {
+        match self.plan_recovery(world) {
             Ok(Some(_)) => {
                 let text =
                     format!("node {survivor} offers a forced recovery while a quorum answers");
                 return Err(Violation::new("forced_needlessly", text));
             }
-            Err(_) if polls => self.coverage.hit("recovery-refused", 1),
-            _ if self.now < until => return self.look_again(until, self.phase),
+            Err(_) if polls => world.coverage.hit("recovery-refused", 1),
+            _ if world.now < until => return world.look_again(until, world.phase),
             _ => {}
         }
-        self.paths.heal();
-        self.approach_loss();
+        world.paths.heal();
+        self.approach_loss(world);
         Ok(())
     }
 
     /// The others are lost. Runs `quorate recover` against the survivor, which keeps running.
-    pub(crate) fn recover_online(&mut self) -> Result<(), Violation> {
-        let survivor = self.lost().survivor;
-        self.lost().down = !(1 << survivor);
-        (0..self.plan.nodes).filter(|node| *node != survivor).for_each(|node| self.crash(node));
-        self.enter(Phase::Lost(Stage::Confirm { until: self.now.plus(PROGRESS_NS) }))
+    pub(crate) fn recover_online(&mut self, world: &mut World) -> Result<(), Violation> {
+        let survivor = self.survivor;
+        self.down = !(1 << survivor);
+        (0..world.plan.nodes).filter(|node| *node != survivor).for_each(|node| world.crash(node));
+        let until = world.now.plus(PROGRESS_NS);
+        world.set_phase(Phase::Lost(Stage::Confirm { until }));
+        self.see_confirmation(world, until)
     }
 
     /// Asks for a plan, and confirms it.
-    pub(crate) fn see_confirmation(&mut self, until: Nanos) -> Result<(), Violation> {
-        let survivor = self.lost().survivor;
-        let local = self.machines[survivor].clock.local(self.now);
-        if let Ok(Some(plan)) = self.plan_recovery()
-            && self.process(survivor).controller.confirm_recovery(local, &plan.token, "").is_ok()
+    pub(crate) fn see_confirmation(
+        &mut self,
+        world: &mut World,
+        until: Nanos,
+    ) -> Result<(), Violation> {
+        let survivor = self.survivor;
+        let local = world.machines[survivor].clock.local(world.now);
+        if let Ok(Some(plan)) = self.plan_recovery(world)
+            && world.process(survivor).controller.confirm_recovery(local, &plan.token, "").is_ok()
         {
-            self.coverage.hit("recovered-online", 1);
-            self.go_on_with(survivor, self.know_more_than(survivor));
+            world.coverage.hit("recovered-online", 1);
+            self.go_on_with(world, survivor, world.know_more_than(survivor));
             return Ok(());
         }
-        self.look_again(until, self.phase)
+        world.look_again(until, world.phase)
     }
 
-    fn plan_recovery(&mut self) -> Result<Option<survivor::Plan>, Refusal> {
-        let (survivor, random) = (self.lost().survivor, self.nemesis.random.next_u64());
-        self.wake_soon(survivor, Part::Control);
-        let local = self.machines[survivor].clock.local(self.now);
-        let Some(process) = &mut self.machines[survivor].process else { return Ok(None) };
+    fn plan_recovery(&mut self, world: &mut World) -> Result<Option<survivor::Plan>, Refusal> {
+        let (survivor, random) = (self.survivor, world.nemesis.random.next_u64());
+        world.wake_soon(survivor, Part::Control);
+        let local = world.machines[survivor].clock.local(world.now);
+        let Some(process) = &mut world.machines[survivor].process else { return Ok(None) };
         let request = Request { required: 1, overwrite: false };
         let plan = process.controller.plan_recovery(local, request, false, random);
-        self.trace.line(self.now, || {
+        world.trace.line(world.now, || {
             format!("node {survivor}: plan: {:?}", plan.as_ref().map(Option::is_some))
         });
         plan
     }
+}
 
+impl World {
     /// Checks and records a use of the start-up overwrite.
     pub(crate) fn use_overwrite(&mut self, node: usize) -> Result<(), Violation> {
-        let state = self.lost.as_ref().map(|lost| lost.overwriting);
+        let state = self.lost.as_ref().map(|lost| lost.lend().overwriting);
         if state != Some(Overwriting::Armed(node)) {
             let text = format!("node {node} starts an overwrite in the state {state:?}");
             return Err(Violation::new("overwrite", text));
         }
-        self.lost().overwriting = Overwriting::Used(node);
+        Lost::of(self).overwriting = Overwriting::Used(node);
         self.machines[node].files.0.mark_overwrite();
         Ok(())
     }
@@ -178,14 +185,14 @@ impl World {
             Order::Overwrite { .. } if self.nemesis.random.below(3) == 0 => {
                 self.coverage.hit("overwrite-interrupted", 1);
                 self.crash(node);
-                self.lost().keep[node] = None;
+                Lost::of(self).keep[node] = None;
             }
             Order::Overwrite { above } => {
                 self.machines[node].above = above;
                 self.coverage.hit("overwritten-at-start", 1);
                 self.machines[node].alone = Some(Alone::Overwrite);
                 self.checks.rest(node);
-                self.lost().overwritten_by(node, entries);
+                Lost::of(self).overwritten_by(node, entries);
             }
 
             Order::Discard { ref by, conflict, leader }
@@ -195,7 +202,7 @@ impl World {
                     all.push(Overwritten { node, leader: leader.0.into(), entries });
                 }
                 self.machines[node].abandons = conflict == Conflict::OtherHistory;
-                return self.discard_log(node, None);
+                return self.faults.interruptions.lend().discard_log(self, node, None);
             }
             Order::Discard { conflict, .. } => return self.discard_overwritten(node, conflict),
         }
@@ -203,8 +210,8 @@ impl World {
     }
 
     fn discard_overwritten(&mut self, node: usize, conflict: Conflict) -> Result<(), Violation> {
-        let is_overwritten = |lost: &&mut Lost| matches!(lost.overwriting, Overwriting::Opened(_));
-        let Some(lost) = self.lost.as_mut().filter(is_overwritten) else {
+        let is_overwritten = |lost: &Turn<Lost>| matches!(lost.overwriting, Overwriting::Opened(_));
+        let Some(mut lost) = self.lost.as_ref().map(Actor::lend).filter(is_overwritten) else {
             let text = format!("node {node} discards entries that no node has overwritten");
             return Err(Violation::new("overwrite", text));
         };
@@ -219,6 +226,6 @@ impl World {
             }
             _ => None,
         };
-        self.discard_log(node, at)
+        self.faults.interruptions.lend().discard_log(self, node, at)
     }
 }

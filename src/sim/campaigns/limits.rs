@@ -8,20 +8,31 @@
 //! * `limits`: no node stops for lack of room.
 //! * `limits`: a node's limit is the initial one or one that the operator has asked for, and it
 //!   rises at the same entry on every node, also after a restart or a snapshot transfer.
+//! * `limits`: a leader's welcome states the limits in force, and its control thread learns of them.
+
+use std::collections::BTreeMap;
 
 use crate::check::Violation;
 use crate::features::Feature;
+use crate::host::machine::COMMAND_BYTES_MAX;
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::capacity::{LimitId, PerLimit};
 use quorate_base::frame::controls::Who;
-use quorate_base::limits::SESSION_IN_FLIGHT_MAX;
+use quorate_base::limits::{PIPELINE_MAX, SESSION_IN_FLIGHT_MAX};
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Sequence};
 
-/// The limits that rise.
-const RISING: [LimitId; 4] =
-    [LimitId::SESSIONS, LimitId::IN_FLIGHT, LimitId::REPLY_BYTES, LimitId::SESSION_REPLY_BYTES];
+/// The limits that rise. The last one does so only in runs with long commands.
+const RISING: [LimitId; 5] = [
+    LimitId::SESSIONS,
+    LimitId::IN_FLIGHT,
+    LimitId::REPLY_BYTES,
+    LimitId::SESSION_REPLY_BYTES,
+    LimitId::COMMAND_BYTES,
+];
+/// The most cycles in a row in which a control thread may lack a limit that its core has applied.
+const UNAWARE_CYCLES_MAX: u64 = 50;
 /// The number of steps in which each limit reaches the room.
 const STEPS: u64 = 8;
 
@@ -45,6 +56,17 @@ pub(crate) struct RisingLimits {
     raised: Vec<(LimitId, u64, Sequence)>,
     ask_at: Nanos,
     turn: usize,
+    /// By node.
+    seen: BTreeMap<usize, Seen>,
+}
+
+/// What a node's process had in force at the last cycle of its control thread.
+#[derive(Debug, Default)]
+struct Seen {
+    life: u64,
+    command_bytes: u64,
+    in_flight: u64,
+    unaware_cycles: u64,
 }
 
 impl Plan {
@@ -55,6 +77,10 @@ impl Plan {
         self.and(Feature::Limits)
     }
 
+    fn rising(&self) -> &'static [LimitId] {
+        if self.uses(Feature::LongCommands) { &RISING } else { &RISING[..RISING.len() - 1] }
+    }
+
     /// The initial value of one of [`RISING`], and the room that the operator adds for it.
     fn range_of(&self, id: LimitId) -> (u64, u64) {
         let sessions = self.state_limits().sessions;
@@ -62,6 +88,7 @@ impl Plan {
             LimitId::SESSIONS => (sessions.sessions_max, 2 * sessions.sessions_max),
             LimitId::IN_FLIGHT => (sessions.in_flight_max, SESSION_IN_FLIGHT_MAX),
             LimitId::REPLY_BYTES => (sessions.reply_bytes_total, 2 * sessions.reply_bytes_total),
+            LimitId::COMMAND_BYTES => (COMMAND_BYTES_MAX, COMMAND_BYTES_MAX * 5 / 4),
             _ => (sessions.session_reply_bytes, 2 * sessions.session_reply_bytes),
         };
         (initial as u64, room as u64)
@@ -69,7 +96,7 @@ impl Plan {
 
     /// The configured room of a node to which the operator has added room.
     pub(crate) fn room(&self, name: &str) -> Option<u64> {
-        RISING.into_iter().find(|id| id.name() == name).map(|id| self.range_of(id).1)
+        self.rising().iter().find(|id| id.name() == name).map(|id| self.range_of(*id).1)
     }
 
     /// When `node` gets more room: in the first third of the faults.
@@ -79,80 +106,129 @@ impl Plan {
     }
 }
 
-impl World {
-    fn needs_room(&self, node: usize) -> bool {
-        let is_due = self.plan.raises_limits && self.now >= self.plan.room_at(node);
-        is_due && !self.machines[node].has_room
-    }
-
+impl RisingLimits {
     /// Chooses the room with which `node` starts now.
-    pub(crate) fn choose_room(&mut self, node: usize) {
-        if self.needs_room(node) {
-            self.machines[node].has_room = true;
-            self.coverage.hit("room-added", 1);
+    pub(crate) fn choose_room(&mut self, world: &mut World, node: usize) {
+        if needs_room(world, node) {
+            world.machines[node].has_room = true;
+            world.coverage.hit("room-added", 1);
         }
-        let is_raised = !self.rising_limits.raised.is_empty();
-        self.coverage.hit("started-with-raised-limit", is_raised.into());
+        let is_raised = !self.raised.is_empty();
+        world.coverage.hit("started-with-raised-limit", is_raised.into());
     }
 
     /// Checks the limits of `node`, and performs the operator's next step on it.
-    pub(crate) fn raise_limits(&mut self, node: usize) -> Result<(), Violation> {
-        if !self.plan.raises_limits {
+    pub(crate) fn raise_limits(&mut self, world: &mut World, node: usize) -> Result<(), Violation> {
+        if !world.plan.raises_limits {
             return Ok(());
         }
-        self.check_limits(node)?;
-        if self.now.0 < self.plan.chaos_ns {
-            if self.needs_room(node) {
-                self.stop(node);
-            } else if self.now >= self.rising_limits.ask_at {
-                self.ask_for_higher_limit(node);
+        self.check_limits(world, node)?;
+        self.check_announced(world, node)?;
+        if world.now.0 < world.plan.chaos_ns {
+            if needs_room(world, node) {
+                world.stop(node);
+            } else if world.now >= self.ask_at {
+                self.ask_for_higher_limit(world, node);
             }
         }
         Ok(())
     }
 
-    fn ask_for_higher_limit(&mut self, node: usize) {
-        let id = RISING[self.rising_limits.turn % RISING.len()];
-        let (initial, room) = self.plan.range_of(id);
+    fn ask_for_higher_limit(&mut self, world: &mut World, node: usize) {
+        let rising = world.plan.rising();
+        let id = rising[self.turn % rising.len()];
+        let (initial, room) = world.plan.range_of(id);
         // A node that may be added at any time cannot report, so the operator gives it room first.
-        if self.plan.members_change && self.machines.iter().any(|machine| !machine.has_room) {
+        if world.plan.members_change && world.machines.iter().any(|machine| !machine.has_room) {
             return;
         }
-        let controller = &mut self.process(node).controller;
+        let controller = &mut world.process(node).controller;
         let Some(&limit) = controller.limits().get(id) else { return };
         if !controller.election().leads() {
             return;
         }
         let value = room.min(limit.in_force + (room - initial).div_ceil(STEPS));
         let is_accepted = controller.raise_limit(&limit, value, Who::default()).is_ok();
-        let operator = &mut self.rising_limits;
-        operator.ask_at = self.now.plus(self.plan.chaos_ns / (2 * STEPS * RISING.len() as u64));
-        operator.turn += 1;
+
+        self.ask_at = world.now.plus(world.plan.chaos_ns / (2 * STEPS * rising.len() as u64));
+        self.turn += 1;
         if is_accepted {
-            let asked = &mut operator.asked[id.index()];
+            let asked = &mut self.asked[id.index()];
             let was_lost = limit.in_force < value && *asked >= value;
             *asked = value.max(*asked);
-            self.coverage.hit("limit-asked-again", was_lost.into());
+            world.coverage.hit("limit-asked-again", was_lost.into());
         } else {
-            self.coverage.hit("limit-refused", 1);
+            world.coverage.hit("limit-refused", 1);
         }
     }
 
     /// Records that `node` has raised a limit at `entry`.
-    pub(crate) fn limit_raised(&mut self, node: usize, id: LimitId, to: u64, entry: Sequence) {
-        let worker = self.process(node).worker.as_ref();
+    pub(crate) fn limit_raised(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        id: LimitId,
+        to: u64,
+        entry: Sequence,
+    ) {
+        let worker = world.process(node).worker.as_ref();
         let is_busy = worker.is_some_and(|worker| worker.snapshotter.is_at_work());
-        self.coverage.hit("limit-raised-during-snapshot", is_busy.into());
-        self.coverage.hit("limit-raised", 1);
-        if !self.rising_limits.raised.contains(&(id, to, entry)) {
-            self.rising_limits.raised.push((id, to, entry));
+        world.coverage.hit("limit-raised-during-snapshot", is_busy.into());
+        world.coverage.hit("limit-raised", 1);
+        if !self.raised.contains(&(id, to, entry)) {
+            self.raised.push((id, to, entry));
+        }
+        // Clients whose commands came close to the first limit now go up to the new one.
+        let longest = &mut world.plan.command_bytes_max;
+        if id == LimitId::COMMAND_BYTES && *longest > COMMAND_BYTES_MAX * 3 / 4 {
+            *longest = (to as usize).max(*longest);
         }
     }
 
-    fn check_limits(&self, node: usize) -> Result<(), Violation> {
-        let process = self.machines[node].process.as_ref();
-        let Some(process) = process.filter(|_| !self.has_foreign_disk(node)) else { return Ok(()) };
-        let (state, operator) = (process.core.state(), &self.rising_limits);
+    /// Compares what `node` tells its clients and its operator with its state.
+    fn check_announced(&mut self, world: &World, node: usize) -> Result<(), Violation> {
+        let machine = &world.machines[node];
+        let Some(process) = &machine.process else { return Ok(()) };
+        let in_force = |id| process.core.state().capacity(id).map_or(0, |it| it.limit);
+        let fail = |what| Err(Violation::new("limits", format!("node {node} {what}")));
+        let seen = self.seen.entry(node).or_default();
+        if seen.life != machine.life {
+            *seen = Seen { life: machine.life, ..Seen::default() };
+        }
+        let command_bytes = in_force(LimitId::COMMAND_BYTES);
+        let in_flight = in_force(LimitId::IN_FLIGHT);
+        // The welcome was sent at some time since the last cycle.
+        if let Some(welcome) = machine.port.borrow_mut().hellos.welcome.take() {
+            let is_deep = in_flight == SESSION_IN_FLIGHT_MAX as u64;
+            let depth = if is_deep { PIPELINE_MAX as u64 } else { in_flight };
+            if !(seen.command_bytes..=command_bytes)
+                .contains(&welcome.command_bytes_max.get().into())
+                || !(seen.in_flight..=depth).contains(&welcome.in_flight_max.get().into())
+            {
+                return fail(format!(
+                    "allows {in_flight} commands of {command_bytes} bytes, but sends {welcome:?}"
+                ));
+            }
+        }
+        seen.command_bytes = command_bytes;
+        seen.in_flight = in_flight;
+        let limits = process.controller.limits();
+        let is_unknown =
+            |id: &LimitId| limits.get(*id).is_some_and(|it| it.in_force != in_force(*id));
+        let unknown = RISING.into_iter().find(is_unknown);
+        seen.unaware_cycles = unknown.map_or(0, |_| seen.unaware_cycles + 1);
+        match unknown.filter(|_| seen.unaware_cycles > UNAWARE_CYCLES_MAX) {
+            Some(id) => fail(format!("does not report that {} is {}", id.name(), in_force(id))),
+            None => Ok(()),
+        }
+    }
+
+    fn check_limits(&self, world: &World, node: usize) -> Result<(), Violation> {
+        let process = world.machines[node].process.as_ref();
+        let Some(process) = process.filter(|_| !world.has_foreign_disk(node)) else {
+            return Ok(());
+        };
+        let state = process.core.state();
         let (applied, table) = (state.sequence(), state.sessions().limits());
         // What the table enforces, rather than what the state says of it.
         let enforced = [
@@ -160,10 +236,11 @@ impl World {
             table.in_flight_max,
             table.reply_bytes_total,
             table.session_reply_bytes,
+            state.capacity(LimitId::COMMAND_BYTES).map_or(0, |it| it.limit as usize),
         ];
         for (id, limit) in RISING.into_iter().zip(enforced.map(|limit| limit as u64)) {
-            let highest = operator.asked[id.index()].max(self.plan.range_of(id).0);
-            let mut raises = operator.raised.iter().filter(|raise| raise.0 == id);
+            let highest = self.asked[id.index()].max(world.plan.range_of(id).0);
+            let mut raises = self.raised.iter().filter(|raise| raise.0 == id);
             let why = match raises.find(|(_, to, entry)| (applied >= *entry) != (limit >= *to)) {
                 Some((_, to, entry)) => format!("it rose to {to} at entry {entry}"),
                 None if limit > highest => format!("the operator has asked for only {highest}"),
@@ -175,6 +252,11 @@ impl World {
         }
         Ok(())
     }
+}
+
+fn needs_room(world: &World, node: usize) -> bool {
+    let is_due = world.plan.raises_limits && world.now >= world.plan.room_at(node);
+    is_due && !world.machines[node].has_room
 }
 
 #[cfg(test)]

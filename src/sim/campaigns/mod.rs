@@ -14,4 +14,6 @@ pub(super) mod sites;
 pub(super) mod skipping;
 pub(super) mod streams;
 pub(super) mod survivors;
+#[cfg(feature = "command")]
+pub(super) mod typed;
 pub(super) mod upgrade;

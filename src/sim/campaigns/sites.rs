@@ -6,11 +6,15 @@
 //! * `site_switch`: a voter is demoted only while a majority of the active site votes, and only a
 //!   member of the active site is promoted.
 //! * `liveness`: after the faults, exactly the members of the active site vote, without an operator.
+//!   That holds after a crash or a power loss at each kind of step.
+
+use core::cmp::Ordering;
 
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::faults::{Fault, Strike};
 use crate::features::Feature;
+use crate::operator::{first_site, site_edits};
 use crate::world::plan::Plan;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
@@ -23,7 +27,14 @@ const LINK_NS: u64 = 10 * Nanos::MILLISECOND;
 
 /// The states that a campaign with sites must reach.
 #[doc(hidden)]
-pub const SITE_STATES: &[&str] = &["site-switched", "site-switch-reversed", "site-step-crash"];
+pub const SITE_STATES: &[&str] = &[
+    "site-switched",
+    "site-switch-reversed",
+    "site-step-crash",
+    "site-activation-power-loss",
+    "site-promotion-power-loss",
+    "site-demotion-power-loss",
+];
 
 pub(super) fn name(is_second: bool) -> SiteName {
     SiteName::new(if is_second { "b" } else { "a" }).expect("a valid name")
@@ -80,6 +91,26 @@ impl Plan {
     }
 }
 
+/// Sometimes crashes a node, or cuts the power of one or of all, while `leader` takes a step.
+/// `power_loss` is the state that the latter reaches, if the step belongs to a switch.
+fn interrupt_step(world: &mut World, leader: usize, power_loss: Option<&'static str>) {
+    let random = &mut world.nemesis.random;
+    if world.phase != Phase::Chaos || random.below(4) > 0 {
+        return;
+    }
+    let fault = [Fault::Crash, Fault::PowerLoss, Fault::Blackout][random.below(3) as usize];
+    let other = random.below(world.plan.nodes as u64) as usize;
+    let node = if random.below(2) == 0 { leader } else { other };
+    let lasts_ns = random.below(Nanos::SECOND / world.plan.pace);
+    let strike = Strike { fault, aimed: false, node, other, sides: random.next_u64(), lasts_ns };
+    let at = world.now.plus(random.below(3 * LINK_NS));
+    let state = if fault == Fault::Crash { Some("site-step-crash") } else { power_loss };
+    if let Some(state) = state.filter(|_| world.plan.has(fault) && world.may_strike(&strike)) {
+        world.schedule(at, Event::Strike(strike));
+        world.coverage.hit(state, 1);
+    }
+}
+
 impl World {
     /// Asks a leader for the site that the operator wants at this time.
     pub(crate) fn switch_sites(&mut self, node: usize, local: Nanos) {
@@ -96,7 +127,7 @@ impl World {
         }
     }
 
-    /// Checks the list that `leader` is about to append, and sometimes crashes a node at that step.
+    /// Checks the list that `leader` is about to append, and sometimes interrupts that step.
     pub(crate) fn see_site_step(
         &mut self,
         leader: usize,
@@ -104,13 +135,13 @@ impl World {
     ) -> Result<(), Violation> {
         let Some(sites) = after.sites() else { return Ok(()) };
         let before = *self.process(leader).controller.members().list();
-        if self.is_replacing(&before, after) {
+        if self.operator.replacement.lend().is_replacing(&before, after) {
             return Ok(());
         }
         if !self.plan.sites {
-            return Self::check_first_site(&before, after);
+            return first_site::check_first_site(&before, after);
         }
-        self.check_site_edit(&before, after)?;
+        site_edits::check_site_edit(self, &before, after)?;
         let is_second_active = |sites: Sites| self.plan.site_name(sites, true) == sites.active();
         let is_active = |node: &usize| self.plan.observers[*node] == is_second_active(sites);
         let votes = |list: &MemberList, node: usize| list.votes(NodeId(node as u16));
@@ -131,17 +162,13 @@ impl World {
             before.sites().is_some_and(|old| is_second_active(old) != is_second_active(sites));
         let reverses = turns && before.outgoing_voters().next().is_some();
         self.coverage.hit("site-switch-reversed", u64::from(reverses));
-        let random = &mut self.nemesis.random;
-        if self.phase == Phase::Chaos && self.plan.has(Fault::Crash) && random.below(8) == 0 {
-            let other = random.below(self.plan.nodes as u64) as usize;
-            let node = if random.below(2) == 0 { leader } else { other };
-            let lasts_ns = random.below(Nanos::SECOND / self.plan.pace);
-            let crash =
-                Strike { fault: Fault::Crash, aimed: false, node, other, sides: 0, lasts_ns };
-            let at = self.now.plus(random.below(3 * LINK_NS));
-            self.schedule(at, Event::Strike(crash));
-            self.coverage.hit("site-step-crash", 1);
-        }
+        let size = |list: &MemberList| list.members().filter(|it| it.is_voter()).count();
+        let power_loss = match size(after).cmp(&size(&before)) {
+            Ordering::Equal => turns.then_some("site-activation-power-loss"),
+            Ordering::Greater => Some("site-promotion-power-loss"),
+            Ordering::Less => Some("site-demotion-power-loss"),
+        };
+        interrupt_step(self, leader, power_loss);
         Ok(())
     }
 

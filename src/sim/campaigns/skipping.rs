@@ -9,6 +9,9 @@
 //!
 //! * `skip`: an entry that a node has applied is never skipped. A node that joins after the skip
 //!   never meets the entry. In the end all nodes have the same commands, and lack no other.
+//! * `skip`: a skip is refused only if some node's service does not panic, or may not have.
+//! * `skip`: a backup from after the pause restores to the cluster's commands. It has the log's record of
+//!   the decision, but not the node's file of skipped entries.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::collections::BTreeSet;
@@ -18,13 +21,15 @@ use crate::faults::nemesis::Phase;
 use crate::features::Feature;
 use crate::host::machine::{Machine, Part};
 use crate::host::steps::SUPERVISOR_NS;
+use crate::operator::backups::{backup_limit, state_of_backup};
 use crate::workload::client::{ClientResult, Ended};
+use crate::world::actor::{Actor, Turn};
 use crate::world::{Event, World};
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::run::is_inner;
 use quorate_base::frame::skip::Resolution;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Nanos, Position};
 use quorate_client::Outcome;
 use quorate_machine::service::Rejection;
 
@@ -78,9 +83,15 @@ pub(crate) struct Skipping {
     answered: BTreeSet<u64>,
     /// The commands that were answered as skipped.
     skipped: u64,
+    /// The end of the longest log when the pause had ended, which includes the record of the decision.
+    resolved_at: Option<Position>,
 }
 
 impl Skipping {
+    pub(crate) fn of(world: &World) -> Turn<Self> {
+        world.skipping.as_ref().expect("the phase has begun").lend()
+    }
+
     pub(crate) fn record_reply(&mut self, ended: &Ended) {
         if let ClientResult::Placed { number, .. } = ended.reported {
             self.answered.insert(number);
@@ -94,52 +105,27 @@ fn violation<T>(text: String) -> Result<T, Violation> {
     Err(Violation::new("skip", text))
 }
 
-impl World {
-    pub(crate) fn begin_skipping(&mut self) -> Result<(), Violation> {
-        self.paths.heal();
-        self.checks.suspend();
-        let before = self.process(0).core.state().service().entries().to_vec();
-        // The second command of a burst is inside a run.
-        let index = before.len() as u64 + u64::from(self.plan.uses(Feature::Bursts));
-        self.machines[0].poison.index.store(index + 1, Relaxed);
-        if self.plan.nodes > 1 && self.nemesis.random.below(3) == 0 {
-            let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
-            self.machines[node].is_fixed = true;
-        }
-        // A paused core needs the entries after the pause in its hot tier.
-        self.plan.command_bytes_max = self.plan.command_bytes_max.min(200);
-        self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
-        self.skipping = Some(Skipping {
-            stage: Stage::Serving,
-            to_pause: 0,
-            crashes_left: self.nemesis.random.below(4),
-            applied: false,
-            before,
-            answered: BTreeSet::new(),
-            skipped: 0,
-        });
-        self.enter(Phase::Skipping { until: self.now.plus(SKIP_NS) })
-    }
-
-    fn skipping(&mut self) -> &mut Skipping {
-        self.skipping.as_mut().expect("the phase has begun")
-    }
-
+impl Skipping {
     /// The service of `node` has met the poisoned command in `entry`. Returns whether it panics; the
     /// process has then ended, and is restarted.
-    pub(crate) fn meet_poison(&mut self, node: usize, entry: EntryId) -> Result<bool, Violation> {
-        if self.machines[node].is_fixed {
-            self.skipping().applied = true;
+    pub(crate) fn meet_poison(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        entry: EntryId,
+    ) -> Result<bool, Violation> {
+        if world.machines[node].is_fixed {
+            self.applied = true;
             return Ok(false);
         }
-        self.trace.line(self.now, || format!("node {node}: panics on {entry}"));
-        if let Some(process) = &self.machines[node].process {
+        world.trace.line(world.now, || format!("node {node}: panics on {entry}"));
+        if let Some(process) = &world.machines[node].process {
             process.unapplied.record(entry).expect("the files are in memory");
         }
-        self.coverage.hit("panic-inside-run", is_inner(entry.position).into());
-        self.end(node, "panicked");
-        let until = self.now.plus(self.nemesis.random.below(2 * SUPERVISOR_NS));
-        let stage = &mut self.skipping().stage;
+        world.coverage.hit("panic-inside-run", is_inner(entry.position).into());
+        world.end(node, "panicked");
+        let until = world.now.plus(world.nemesis.random.below(2 * SUPERVISOR_NS));
+        let stage = &mut self.stage;
         match stage {
             Stage::Serving => *stage = Stage::Panicking { entry, until },
             Stage::Resolved => {
@@ -151,116 +137,176 @@ impl World {
     }
 
     /// Runs `quorate skip --pause` for a node that is about to start, if that is due.
-    pub(crate) fn pause_at_start(&mut self, node: usize) {
-        if let Some(Skipping { stage: Stage::Paused { entry, .. }, to_pause, .. }) =
-            &mut self.skipping
-            && *to_pause >> node & 1 == 1
+    pub(crate) fn pause_at_start(&mut self, world: &mut World, node: usize) {
+        if let Stage::Paused { entry, .. } = self.stage
+            && self.to_pause >> node & 1 == 1
         {
-            *to_pause &= !(1 << node);
-            let paused = self.machines[node].files.pause_before(*entry);
+            self.to_pause &= !(1 << node);
+            let paused = world.machines[node].files.pause_before(entry);
             assert!(matches!(paused, Ok(Ok(()))), "there is one pause in a run");
         }
     }
 
     /// Checks the phase, and acts as the operator.
-    pub(crate) fn see_skipping(&mut self, until: Nanos) -> Result<(), Violation> {
-        let Skipping { stage, applied, .. } = *self.skipping();
-        if applied && self.has_skipped() {
+    pub(crate) fn see_skipping(
+        &mut self,
+        world: &mut World,
+        until: Nanos,
+    ) -> Result<(), Violation> {
+        let Self { stage, applied, .. } = *self;
+        if applied && has_skipped(world) {
             return violation("an entry is skipped that a node has applied".to_owned());
         }
         match stage {
-            Stage::Panicking { entry, until } if self.now >= until => self.pause_all(entry),
-            Stage::Paused { .. } if self.is_resolved() => self.add_late_joiner(),
-            Stage::Paused { entry, ask_at, cancel_at } if self.now >= ask_at => {
-                self.ask_to_resolve(entry, cancel_at);
+            Stage::Panicking { entry, until } if world.now >= until => self.pause_all(world, entry),
+            Stage::Paused { .. } if self.is_resolved(world) => self.add_late_joiner(world),
+            Stage::Paused { entry, ask_at, cancel_at } if world.now >= ask_at => {
+                self.ask_to_resolve(world, entry, cancel_at)?;
             }
-            Stage::Serving if self.now < until => {}
+            Stage::Serving if world.now < until => {}
             // The service never panics if a mismatch has made each session reject its commands.
-            Stage::Serving | Stage::Resolved if self.clients_are_answered() && self.all_agree() => {
-                self.phase = Phase::Over;
-                return self.check_final_states();
+            Stage::Serving | Stage::Resolved
+                if world.clients_are_answered() && world.all_agree() =>
+            {
+                world.phase = Phase::Over;
+                return self.check_final_states(world);
             }
             _ => {}
         }
-        self.look_again(until, self.phase)
+        world.look_again(until, world.phase)
     }
 
-    fn has_skipped(&self) -> bool {
-        let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
-        processes.any(|process| process.controller.skips().count() > 0)
-    }
-
-    fn is_resolved(&mut self) -> bool {
+    fn is_resolved(&mut self, world: &mut World) -> bool {
         let runs_on = |machine: &Machine| {
             machine.process.as_ref().is_some_and(|it| it.controller.skips().pause().is_none())
         };
-        self.skipping().to_pause == 0 && self.machines.iter().all(runs_on)
+        self.to_pause == 0 && world.machines.iter().all(runs_on)
     }
 
-    fn pause_all(&mut self, entry: EntryId) {
-        let (ask_at, cancel_at) = (self.now, self.now.plus(PATIENCE_NS));
-        self.skipping().to_pause = (1 << self.plan.nodes) - 1;
-        self.skipping().stage = Stage::Paused { entry, ask_at, cancel_at };
-        (0..self.plan.nodes).for_each(|node| self.stop(node));
+    fn pause_all(&mut self, world: &mut World, entry: EntryId) {
+        let (ask_at, cancel_at) = (world.now, world.now.plus(PATIENCE_NS));
+        self.to_pause = (1 << world.plan.nodes) - 1;
+        self.stage = Stage::Paused { entry, ask_at, cancel_at };
+        (0..world.plan.nodes).for_each(|node| world.stop(node));
     }
 
-    fn ask_to_resolve(&mut self, entry: EntryId, mut cancel_at: Nanos) {
-        let skip = self.now < cancel_at;
+    fn ask_to_resolve(
+        &mut self,
+        world: &mut World,
+        entry: EntryId,
+        mut cancel_at: Nanos,
+    ) -> Result<(), Violation> {
+        let skip = world.now < cancel_at;
         if !skip {
-            self.machines.iter_mut().for_each(|machine| machine.is_fixed = true);
+            world.machines.iter_mut().for_each(|machine| machine.is_fixed = true);
         }
-        if let Some(leader) = self.leader() {
-            let controller = &mut self.process(leader).controller;
+        if let Some(leader) = world.leader() {
+            let controller = &mut world.process(leader).controller;
             let answer = controller.resolve(Resolution { entry, skip }, Who::default());
-            self.trace.line(self.now, || format!("node {leader}: skip = {skip}: {answer:?}"));
+            world.trace.line(world.now, || format!("node {leader}: skip = {skip}: {answer:?}"));
             if answer.is_err_and(|why| !why.may_pass()) {
-                self.coverage.hit("skip-refused", 1);
-                cancel_at = self.now;
+                if !world.machines.iter().any(|it| it.is_fixed || it.may_have_forgotten()) {
+                    return violation(format!("every node panics, but the answer is {answer:?}"));
+                }
+                world.coverage.hit("skip-refused", 1);
+                cancel_at = world.now;
             }
-            self.wake_soon(leader, Part::Control);
+            world.wake_soon(leader, Part::Control);
         }
-        if self.skipping().crashes_left > 0 && self.nemesis.random.below(4) == 0 {
-            self.skipping().crashes_left -= 1;
-            let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
-            self.end(node, "killed");
+        if self.crashes_left > 0 && world.nemesis.random.below(4) == 0 {
+            self.crashes_left -= 1;
+            let node = world.nemesis.random.below(world.plan.nodes as u64) as usize;
+            world.end(node, "killed");
         }
-        self.skipping().stage = Stage::Paused { entry, ask_at: self.now.plus(ASK_NS), cancel_at };
+        self.stage = Stage::Paused { entry, ask_at: world.now.plus(ASK_NS), cancel_at };
+        Ok(())
     }
 
     /// Replaces a disk if the cluster can spare one, and lets the clients go on.
-    fn add_late_joiner(&mut self) {
-        self.skipping().stage = Stage::Resolved;
-        let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
+    fn add_late_joiner(&mut self, world: &mut World) {
+        self.stage = Stage::Resolved;
+        let processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
+        self.resolved_at = processes.map(|process| process.core.observe().tail.position).max();
+        let node = world.nemesis.random.below(world.plan.nodes as u64) as usize;
         let can_lead = |other: usize| {
-            self.voters().may_lead(other)
-                && !self.is_blank(other)
-                && !self.machines[other].may_have_forgotten()
+            world.voters().may_lead(other)
+                && !world.is_blank(other)
+                && !world.machines[other].may_have_forgotten()
         };
-        if self.plan.nodes > 2 && (0..self.plan.nodes).all(can_lead) {
-            self.wipe(node);
-            self.schedule(self.now.plus(1), Event::Start(node));
+        if world.plan.nodes > 2 && (0..world.plan.nodes).all(can_lead) {
+            world.wipe(node);
+            world.schedule(world.now.plus(1), Event::Start(node));
         }
-        self.expect_progress(COMMANDS);
+        world.expect_progress(COMMANDS);
     }
 
-    fn check_final_states(&mut self) -> Result<(), Violation> {
-        let first = self.process(0).core.state().service().entries().to_vec();
-        for node in 1..self.plan.nodes {
-            if self.process(node).core.state().service().entries() != first {
+    fn check_final_states(&mut self, world: &mut World) -> Result<(), Violation> {
+        let first = world.process(0).core.state().service().entries().to_vec();
+        for node in 1..world.plan.nodes {
+            if world.process(node).core.state().service().entries() != first {
                 return violation(format!("nodes 0 and {node} have applied different commands"));
             }
         }
-        let poison = self.machines[0].poison.number.load(Relaxed);
-        if self.has_skipped() && first.contains(&poison) {
+        let poison = world.machines[0].poison.number.load(Relaxed);
+        if has_skipped(world) && first.contains(&poison) {
             return violation(format!("the skipped command {poison:x} took effect"));
         }
-        let Skipping { before, answered, skipped, .. } = self.skipping();
+        let Self { before, answered, skipped, .. } = self;
         if *skipped > 1 {
             return violation(format!("one skip has rejected {skipped} commands"));
         }
         if !first.starts_with(before) || answered.iter().any(|number| !first.contains(number)) {
             return violation("a command that was not skipped is lost".to_owned());
         }
+        self.check_backup(world, &first)
+    }
+
+    /// Restores a backup of some node that has synced the decision.
+    fn check_backup(&self, world: &mut World, commands: &[u64]) -> Result<(), Violation> {
+        let has_decision = |machine: &&Machine| {
+            self.resolved_at.is_some_and(|at| backup_limit(machine) >= at)
+                && !(world.is_blank(machine.node) || machine.is_failing())
+        };
+        let Some(machine) = world.machines.iter().find(has_decision) else { return Ok(()) };
+        let state = state_of_backup(world, machine)?;
+        let restored = state.service().entries();
+        if !commands.starts_with(restored) || restored.len() < self.before.len() {
+            return violation(format!("a backup of node {} has other commands", machine.node));
+        }
+        let is_skipped = has_skipped(world);
+        world.coverage.hit("restored-over-skip", is_skipped.into());
         Ok(())
     }
+}
+
+pub(crate) fn begin_skipping(world: &mut World) -> Result<(), Violation> {
+    world.paths.heal();
+    world.checks.suspend();
+    let before = world.process(0).core.state().service().entries().to_vec();
+    // The second command of a burst is inside a run.
+    let index = before.len() as u64 + u64::from(world.plan.uses(Feature::Bursts));
+    world.machines[0].poison.index.store(index + 1, Relaxed);
+    if world.plan.nodes > 1 && world.nemesis.random.below(3) == 0 {
+        let node = world.nemesis.random.below(world.plan.nodes as u64) as usize;
+        world.machines[node].is_fixed = true;
+    }
+    // A paused core needs the entries after the pause in its hot tier.
+    world.plan.command_bytes_max = world.plan.command_bytes_max.min(200);
+    world.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+    world.skipping = Some(Actor::new(Skipping {
+        stage: Stage::Serving,
+        to_pause: 0,
+        crashes_left: world.nemesis.random.below(4),
+        applied: false,
+        before,
+        answered: BTreeSet::new(),
+        skipped: 0,
+        resolved_at: None,
+    }));
+    world.enter(Phase::Skipping { until: world.now.plus(SKIP_NS) })
+}
+
+fn has_skipped(world: &World) -> bool {
+    let mut processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
+    processes.any(|process| process.controller.skips().count() > 0)
 }

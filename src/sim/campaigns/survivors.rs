@@ -24,6 +24,7 @@ use crate::faults::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
 use crate::faults::{Fault, Strike};
 use crate::host::machine::{Alone, GROUP, Machine, Part};
 use crate::workload::client::{ClientResult, Ended};
+use crate::world::actor::{Actor, Turn};
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_assembly::stopped::StoppedLog;
@@ -73,22 +74,22 @@ pub(crate) enum Parts {
 
 /// The state of the phase.
 pub(crate) struct Lost {
-    pub(crate) survivor: usize,
+    pub(super) survivor: usize,
     /// The survivor keeps running, and is recovered through its controller.
     online: bool,
-    pub(crate) overwriting: Overwriting,
+    pub(super) overwriting: Overwriting,
     /// Bit mask of the nodes that stay down until the survivor serves clients.
-    pub(crate) down: u32,
+    pub(super) down: u32,
     /// Bit mask of the nodes that know committed entries which the survivor lacks. `keep` has the
     /// divergence point of each node that has refused to truncate.
     know_more: u32,
-    pub(crate) keep: Vec<Option<Parts>>,
+    pub(super) keep: Vec<Option<Parts>>,
     /// The first node that refuses to truncate becomes the survivor of a second forced recovery.
     overwrites: bool,
     /// The time of the loss. `before` has the commands that the survivor had applied by then, and
     /// `answered` those that were sent and acknowledged since.
     since: Nanos,
-    pub(crate) before: Vec<u64>,
+    before: Vec<u64>,
     answered: BTreeSet<u64>,
 }
 
@@ -125,8 +126,12 @@ pub(crate) fn survivors_list(
 }
 
 impl Lost {
+    pub(crate) fn of(world: &World) -> Turn<Self> {
+        world.lost.as_ref().expect("the phase has begun").lend()
+    }
+
     /// For the recovery of a stopped survivor, whose history stays.
-    pub(crate) fn new(survivor: usize, plan: &Plan, since: Nanos) -> Self {
+    fn new(survivor: usize, plan: &Plan, since: Nanos) -> Self {
         Self {
             survivor,
             online: false,
@@ -139,6 +144,37 @@ impl Lost {
             before: Vec::new(),
             answered: BTreeSet::new(),
         }
+    }
+
+    /// For the take-over by a standby site. `site` is the bit mask of the lost nodes.
+    pub(crate) fn of_site(survivor: usize, site: u32, plan: &Plan, since: Nanos) -> Self {
+        Self { down: site, ..Self::new(survivor, plan, since) }
+    }
+
+    /// `survivor` has taken over from `site`. `longest` has the most commands that a standby node has applied.
+    pub(crate) fn go_on_without_site(
+        &mut self,
+        world: &mut World,
+        survivor: usize,
+        site: u32,
+        longest: Vec<u64>,
+    ) {
+        self.survivor = survivor;
+        // The standby nodes know no more than the log that the take-over has copied.
+        self.go_on_with(world, survivor, world.know_more_than(survivor) & site);
+        self.down = site;
+        self.before = longest;
+    }
+
+    /// The first node that has refused to truncate its log.
+    pub(crate) fn first_keeper(&self) -> Option<usize> {
+        self.keep.iter().position(Option::is_some)
+    }
+
+    /// Records that `node` discards its divergent log by itself.
+    pub(crate) fn rejoins(&mut self, node: usize) {
+        self.keep[node] = None;
+        self.forgets(node);
     }
 
     /// Records a reply to a client.
@@ -177,42 +213,246 @@ impl Lost {
     pub(crate) fn is_cut_off(&mut self, node: usize) {
         self.keep[node] = Some(Parts::Somewhere);
     }
-}
 
-impl World {
-    /// Begins the phase after convergence. Chooses the survivor, and how it is recovered.
-    pub(crate) fn begin_loss(&mut self) -> Result<(), Violation> {
-        self.paths.heal();
-        // A stateless node has nothing to continue from.
-        let able = |node: &usize| {
-            let process = self.machines[*node].process.as_ref();
-            process.is_some_and(|process| {
-                process.controller.election().standing() != VoterStatus::Stateless
-            })
-        };
-        let mut able: Vec<usize> = self.plan.voters().filter(able).collect();
-        if let Some(observer) = self.plan.observers.iter().position(|observes| *observes)
-            && self.nemesis.random.below(2) == 0
-        {
-            able = vec![observer]; // the site of all voters is lost
+    /// Schedules the loss, and may isolate the survivor until then, so that it lags.
+    pub(crate) fn approach_loss(&mut self, world: &mut World) {
+        let survivor = self.survivor;
+        world.phase = Phase::Lost(Stage::Loss);
+        world.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        if world.nemesis.random.below(2) == 0 {
+            let (fault, node) = (Fault::Isolate, survivor);
+            let strike = Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 };
+            world.cut(&strike, true);
         }
-        // Exclude nodes that would refuse to start because of corruption.
-        able.retain(|node| self.faults.corruption.since[*node].is_none());
-        if able.is_empty() {
-            return Ok(());
+        let at = world.now.plus(world.nemesis.random.below(SOON_NS / world.plan.pace));
+        world.schedule(at, Event::Next(Phase::Lost(Stage::Loss)));
+    }
+
+    /// Enters a stage, or checks again whether it is complete.
+    pub(crate) fn enter_loss(&mut self, world: &mut World, stage: Stage) -> Result<(), Violation> {
+        match stage {
+            Stage::Doubt { until } => self.see_doubt(world, until),
+            Stage::Loss => self.lose_the_others(world),
+            Stage::Confirm { until } => self.see_confirmation(world, until),
+            Stage::Alone { until } => {
+                if !world.clients_are_answered() {
+                    return world.look_again(until, Phase::Lost(stage));
+                }
+                self.down = 0;
+                self.ask_for_overwrite(world);
+                for node in 0..world.plan.nodes {
+                    let at =
+                        world.now.plus(world.nemesis.random.below(SOON_NS / world.plan.pace) + 1);
+                    world.schedule(at, Event::Start(node));
+                }
+                // A node that discards its log applies every command again, which can take as long
+                // as the run so far.
+                let until = world.now.plus(2 * AGREE_NS + world.now.0);
+                world.look_again(until, Phase::Lost(Stage::Back { until }))
+            }
+            Stage::Back { until } => {
+                if !world.operator.take_over.lend().rejoin_site(world, self)
+                    && !self.decide_who_keeps(world)?
+                {
+                    return Ok(());
+                }
+                self.count_answers_after_overwrite(world);
+                if world.are_voters_again() && world.all_agree() {
+                    world.phase = Phase::Over;
+                    return self.nothing_else_was_lost(world);
+                }
+                world.look_again(until, Phase::Lost(stage))
+            }
         }
-        self.synchronise_clocks();
-        let survivor = able[self.nemesis.random.below(able.len() as u64) as usize];
-        let overwrites = self.nemesis.random.below(2) == 0;
-        let online = !self.plan.observers[survivor] && self.nemesis.random.below(2) == 0;
-        self.lost = Some(Lost { online, overwrites, ..Lost::new(survivor, &self.plan, self.now) });
-        self.faults.interruptions.when = Interrupt::AtRandom;
-        if !(online && self.nemesis.random.below(2) == 0 && self.begin_doubt()?) {
-            self.approach_loss();
+    }
+
+    fn lose_the_others(&mut self, world: &mut World) -> Result<(), Violation> {
+        world.paths.heal();
+        let Self { survivor, online, .. } = *self;
+        for node in (0..world.plan.nodes).filter(|&node| node != survivor) {
+            if world.nemesis.random.below(3) == 0 {
+                world.replace_disk(node);
+                self.forgets(node);
+            }
         }
+        world.coverage.hit("quorum-lost-for-good", 1);
+        if online {
+            return self.recover_online(world);
+        }
+        self.recover_offline(world, survivor, world.know_more_than(survivor));
         Ok(())
     }
 
+    /// Stops all nodes, and forces `survivor` to continue alone.
+    fn recover_offline(&mut self, world: &mut World, survivor: usize, know_more: u32) {
+        // An observer must first be configured as a voter.
+        let observed = core::mem::take(&mut world.plan.observers[survivor]);
+        world.coverage.hit("observer-survives", observed.into());
+        self.go_on_with(world, survivor, know_more);
+        (0..world.plan.nodes).for_each(|node| world.crash(node));
+        world.machines[survivor].alone = Some(Alone::Survivor);
+    }
+
+    /// In half of the runs with a second recovery, a returning node forces it by the start-up overwrite.
+    fn ask_for_overwrite(&mut self, world: &mut World) {
+        let node = world.plan.voters().find(|node| self.know_more >> node & 1 == 1);
+        if let Some(node) = node.filter(|_| self.overwrites && world.nemesis.random.below(2) == 0) {
+            (self.overwrites, self.overwriting) = (false, Overwriting::Armed(node));
+            world.machines[node].wants_overwrite = true;
+        }
+    }
+
+    /// Once all nodes are in the generation of an overwrite, every answer must stay true.
+    fn count_answers_after_overwrite(&mut self, world: &mut World) {
+        let generation =
+            |machine: &Machine| Some(machine.process.as_ref()?.core.observe().fence.generation);
+        if let Overwriting::Opened(node) = self.overwriting
+            && self.since > world.now
+            && let Some(opened) = generation(&world.machines[node])
+            && world.machines.iter().all(|machine| generation(machine) == Some(opened))
+        {
+            self.since = world.now;
+            world.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
+        }
+    }
+
+    /// Makes the log of `survivor` authoritative, and expects it to serve alone.
+    pub(crate) fn go_on_with(&mut self, world: &mut World, survivor: usize, know_more: u32) {
+        world.checks.rest(survivor);
+        let process = world.machines[survivor].process.as_ref();
+        let entries = process.map(|process| process.core.state().service().entries().to_vec());
+        self.down = !(1 << survivor);
+        (self.know_more, self.before) = (know_more, entries.unwrap_or_default());
+        self.answered.clear();
+        self.since = world.now;
+        self.keep.fill(None);
+        world.expect_progress(COMMANDS);
+        world.trace.line(world.now, || format!("node {survivor} is all that is left"));
+        let at = world.now.plus(world.nemesis.random.below(SOON_NS) + 1);
+        world.schedule(at, Event::Start(survivor));
+        let until = at.plus(PROGRESS_NS);
+        world.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
+    }
+
+    /// Forces a second recovery from the log of `kept`. The cluster's history after `from` is given up.
+    fn overwrite_with(&mut self, world: &mut World, kept: usize, from: Position) {
+        // Count only the leader and its followers: other divergent nodes may share its log.
+        let more = |machine: &&Machine| {
+            let seen = machine.process.as_ref().map(|process| process.core.observe());
+            let belongs = |seen: &Observation| {
+                matches!(seen.doing, RoleState::Leads { .. } | RoleState::Follows { matched: true })
+            };
+            machine.node != kept && seen.is_some_and(|seen| belongs(&seen) && seen.commit.0 > from)
+        };
+        let know_more = world.machines.iter().filter(more).map(|machine| 1 << machine.node).sum();
+        world.coverage.hit("log-overwrites", 1);
+        self.recover_offline(world, kept, know_more);
+    }
+
+    /// Acts as the operator of the nodes that refuse to truncate: discards their divergent entries, or
+    /// makes one of them the new survivor. Returns false in the second case.
+    fn decide_who_keeps(&mut self, world: &mut World) -> Result<bool, Violation> {
+        for node in 0..world.plan.nodes {
+            let standing =
+                world.machines[node].process.as_ref().map(|p| p.controller.election().standing());
+            let overwrites = matches!(self.keep[node], Some(Parts::Behind(_)))
+                && world.machines[node].is_overwriting();
+            // A node that has truncated by itself needs a `rejoin` if retention has deleted what follows.
+            let is_cut_off = matches!(self.keep[node], Some(Parts::Somewhere));
+            let truncates =
+                matches!(self.overwriting, Overwriting::Opened(by) if by == node || !is_cut_off);
+            if overwrites || truncates {
+                continue; // this needs no operator
+            }
+            let Some(parts) = self.keep[node].take() else { continue };
+            if let Parts::Behind(from) = parts
+                && self.overwrites
+                && standing != Some(VoterStatus::Stateless)
+            {
+                self.overwrites = false;
+                self.overwrite_with(world, node, from);
+                return Ok(false);
+            }
+            self.forgets(node);
+            let at = match parts {
+                Parts::Behind(from) if world.nemesis.random.below(3) > 0 => {
+                    world.checks.end_at(node, from)
+                }
+                Parts::Behind(_) | Parts::Somewhere => None,
+            };
+            let what = if at.is_none() { "log-given-up" } else { "log-cut-by-hand" };
+            world.coverage.hit(what, 1);
+            world.trace.line(world.now, || format!("node {node}: gives up what is behind {at:?}"));
+            world.crash(node);
+            world.faults.interruptions.lend().discard_log(world, node, at)?;
+            world.schedule(world.now.plus(1), Event::Start(node));
+        }
+        Ok(true)
+    }
+
+    fn nothing_else_was_lost(&self, world: &World) -> Result<(), Violation> {
+        let fail = |text| Err(Violation::new("lost_in_silence", text));
+        if self.know_more != 0 {
+            let nodes = self.know_more;
+            return fail(format!("nodes {nodes:b} gave up committed entries, and did not say so"));
+        }
+        for machine in world.machines.iter().filter(|machine| world.belongs(machine.node)) {
+            let process = machine.process.as_ref().expect("all agree");
+            let entries = process.core.state().service().entries();
+            let all: BTreeSet<u64> = entries.iter().copied().collect();
+            let node = machine.node;
+            if all.len() != entries.len() {
+                return fail(format!("a command took effect twice on node {node}"));
+            }
+            if !entries.starts_with(&self.before) {
+                return fail(format!("node {node} lacks what the survivor had"));
+            }
+            if let Some(number) = self.answered.iter().find(|number| !all.contains(number)) {
+                return fail(format!("node {node} lacks {number:x}, answered since"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Begins the phase after convergence. Chooses the survivor, and how it is recovered.
+pub(crate) fn begin_loss(world: &mut World) -> Result<(), Violation> {
+    world.paths.heal();
+    // A stateless node has nothing to continue from.
+    let able = |node: &usize| {
+        let process = world.machines[*node].process.as_ref();
+        process.is_some_and(|process| {
+            process.controller.election().standing() != VoterStatus::Stateless
+        })
+    };
+    let mut able: Vec<usize> = world.plan.voters().filter(able).collect();
+    if let Some(observer) = world.plan.observers.iter().position(|observes| *observes)
+        && world.nemesis.random.below(2) == 0
+    {
+        able = vec![observer]; // the site of all voters is lost
+    }
+    // Exclude nodes that would refuse to start because of corruption.
+    able.retain(|node| world.faults.corruption.since[*node].is_none());
+    if able.is_empty() {
+        return Ok(());
+    }
+    world.synchronise_clocks();
+    let survivor = able[world.nemesis.random.below(able.len() as u64) as usize];
+    let overwrites = world.nemesis.random.below(2) == 0;
+    let online = !world.plan.observers[survivor] && world.nemesis.random.below(2) == 0;
+    world.lost = Some(Actor::new(Lost {
+        online,
+        overwrites,
+        ..Lost::new(survivor, &world.plan, world.now)
+    }));
+    world.faults.interruptions.lend().set(Interrupt::AtRandom);
+    if !(online && world.nemesis.random.below(2) == 0 && Lost::of(world).begin_doubt(world)?) {
+        Lost::of(world).approach_loss(world);
+    }
+    Ok(())
+}
+
+impl World {
     /// Undoes the clock steps. A plan with a slow clock gives up too little, and then the survivor
     /// need not win. The model of rival histories covers that.
     pub(crate) fn synchronise_clocks(&mut self) {
@@ -230,186 +470,14 @@ impl World {
     pub(crate) fn lose_all_but(&mut self, survivor: usize) {
         self.paths.heal();
         self.phase = Phase::Lost(Stage::Loss);
-        self.lost = Some(Lost::new(survivor, &self.plan, self.now));
-        self.recover_offline(survivor, self.know_more_than(survivor));
-    }
-
-    /// Schedules the loss, and may isolate the survivor until then, so that it lags.
-    pub(crate) fn approach_loss(&mut self) {
-        let survivor = self.lost.as_ref().expect("it is being lost").survivor;
-        self.phase = Phase::Lost(Stage::Loss);
-        self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
-        if self.nemesis.random.below(2) == 0 {
-            let (fault, node) = (Fault::Isolate, survivor);
-            let strike = Strike { fault, aimed: false, node, other: node, sides: 0, lasts_ns: 0 };
-            self.cut(&strike, true);
-        }
-        let at = self.now.plus(self.nemesis.random.below(SOON_NS / self.plan.pace));
-        self.schedule(at, Event::Next(Phase::Lost(Stage::Loss)));
-    }
-
-    /// Enters a stage, or checks again whether it is complete.
-    pub(crate) fn enter_loss(&mut self, stage: Stage) -> Result<(), Violation> {
-        match stage {
-            Stage::Doubt { until } => self.see_doubt(until),
-            Stage::Loss => self.lose_the_others(),
-            Stage::Confirm { until } => self.see_confirmation(until),
-            Stage::Alone { until } => {
-                if !self.clients_are_answered() {
-                    return self.look_again(until, Phase::Lost(stage));
-                }
-                self.lost.as_mut().expect("it was lost").down = 0;
-                self.ask_for_overwrite();
-                for node in 0..self.plan.nodes {
-                    let at = self.now.plus(self.nemesis.random.below(SOON_NS / self.plan.pace) + 1);
-                    self.schedule(at, Event::Start(node));
-                }
-                // A node that discards its log applies every command again, which can take as long
-                // as the run so far.
-                let until = self.now.plus(2 * AGREE_NS + self.now.0);
-                self.look_again(until, Phase::Lost(Stage::Back { until }))
-            }
-            Stage::Back { until } => {
-                if !self.rejoin_site() && !self.decide_who_keeps()? {
-                    return Ok(());
-                }
-                self.count_answers_after_overwrite();
-                if self.are_voters_again() && self.all_agree() {
-                    self.phase = Phase::Over;
-                    return self.nothing_else_was_lost();
-                }
-                self.look_again(until, Phase::Lost(stage))
-            }
-        }
-    }
-
-    fn lose_the_others(&mut self) -> Result<(), Violation> {
-        self.paths.heal();
-        let Lost { survivor, online, .. } = *self.lost.as_ref().expect("it is being lost");
-        for node in (0..self.plan.nodes).filter(|&node| node != survivor) {
-            if self.nemesis.random.below(3) == 0 {
-                self.wipe(node);
-            }
-        }
-        self.coverage.hit("quorum-lost-for-good", 1);
-        if online {
-            return self.recover_online();
-        }
-        self.recover_offline(survivor, self.know_more_than(survivor));
-        Ok(())
+        self.lost = Some(Actor::new(Lost::new(survivor, &self.plan, self.now)));
+        Lost::of(self).recover_offline(self, survivor, self.know_more_than(survivor));
     }
 
     /// Bit mask of the nodes that know committed entries which `survivor` lacks.
     pub(crate) fn know_more_than(&self, survivor: usize) -> u32 {
         let nodes = (0..self.plan.nodes).filter(|node| self.checks.knows_more(*node, survivor));
         nodes.map(|node| 1 << node).sum()
-    }
-
-    /// Stops all nodes, and forces `survivor` to continue alone.
-    fn recover_offline(&mut self, survivor: usize, know_more: u32) {
-        // An observer must first be configured as a voter.
-        let observed = core::mem::take(&mut self.plan.observers[survivor]);
-        self.coverage.hit("observer-survives", observed.into());
-        self.go_on_with(survivor, know_more);
-        (0..self.plan.nodes).for_each(|node| self.crash(node));
-        self.machines[survivor].alone = Some(Alone::Survivor);
-    }
-
-    /// In half of the runs with a second recovery, a returning node forces it by the start-up overwrite.
-    fn ask_for_overwrite(&mut self) {
-        let lost = self.lost.as_mut().expect("it was lost");
-        let node = self.plan.voters().find(|node| lost.know_more >> node & 1 == 1);
-        if let Some(node) = node.filter(|_| lost.overwrites && self.nemesis.random.below(2) == 0) {
-            (lost.overwrites, lost.overwriting) = (false, Overwriting::Armed(node));
-            self.machines[node].wants_overwrite = true;
-        }
-    }
-
-    /// Once all nodes are in the generation of an overwrite, every answer must stay true.
-    fn count_answers_after_overwrite(&mut self) {
-        let generation =
-            |machine: &Machine| Some(machine.process.as_ref()?.core.observe().fence.generation);
-        let lost = self.lost.as_mut().expect("it was lost");
-        if let Overwriting::Opened(node) = lost.overwriting
-            && lost.since > self.now
-            && let Some(opened) = generation(&self.machines[node])
-            && self.machines.iter().all(|machine| generation(machine) == Some(opened))
-        {
-            lost.since = self.now;
-            self.clients.iter_mut().for_each(|client| client.budget += COMMANDS);
-        }
-    }
-
-    /// Makes the log of `survivor` authoritative, and expects it to serve alone.
-    pub(crate) fn go_on_with(&mut self, survivor: usize, know_more: u32) {
-        self.checks.rest(survivor);
-        let process = self.machines[survivor].process.as_ref();
-        let entries = process.map(|process| process.core.state().service().entries().to_vec());
-        let lost = self.lost.as_mut().expect("it is lost");
-        lost.down = !(1 << survivor);
-        (lost.know_more, lost.before) = (know_more, entries.unwrap_or_default());
-        lost.answered.clear();
-        lost.since = self.now;
-        lost.keep.fill(None);
-        self.expect_progress(COMMANDS);
-        self.trace.line(self.now, || format!("node {survivor} is all that is left"));
-        let at = self.now.plus(self.nemesis.random.below(SOON_NS) + 1);
-        self.schedule(at, Event::Start(survivor));
-        let until = at.plus(PROGRESS_NS);
-        self.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
-    }
-
-    /// Forces a second recovery from the log of `kept`. The cluster's history after `from` is given up.
-    fn overwrite_with(&mut self, kept: usize, from: Position) {
-        // Count only the leader and its followers: other divergent nodes may share its log.
-        let more = |machine: &&Machine| {
-            let seen = machine.process.as_ref().map(|process| process.core.observe());
-            let belongs = |seen: &Observation| {
-                matches!(seen.doing, RoleState::Leads { .. } | RoleState::Follows { matched: true })
-            };
-            machine.node != kept && seen.is_some_and(|seen| belongs(&seen) && seen.commit.0 > from)
-        };
-        let know_more = self.machines.iter().filter(more).map(|machine| 1 << machine.node).sum();
-        self.coverage.hit("log-overwrites", 1);
-        self.recover_offline(kept, know_more);
-    }
-
-    /// Acts as the operator of the nodes that refuse to truncate: discards their divergent entries, or
-    /// makes one of them the new survivor. Returns false in the second case.
-    fn decide_who_keeps(&mut self) -> Result<bool, Violation> {
-        for node in 0..self.plan.nodes {
-            let standing =
-                self.machines[node].process.as_ref().map(|p| p.controller.election().standing());
-            let lost = self.lost.as_mut().expect("it was lost");
-            let overwrites = matches!(lost.keep[node], Some(Parts::Behind(_)))
-                && self.machines[node].is_overwriting();
-            if overwrites || matches!(lost.overwriting, Overwriting::Opened(_)) {
-                continue; // this needs no operator
-            }
-            let Some(parts) = lost.keep[node].take() else { continue };
-            if let Parts::Behind(from) = parts
-                && lost.overwrites
-                && standing != Some(VoterStatus::Stateless)
-            {
-                lost.overwrites = false;
-                self.overwrite_with(node, from);
-                return Ok(false);
-            }
-            lost.forgets(node);
-            let at = match parts {
-                Parts::Behind(from) if self.nemesis.random.below(3) > 0 => {
-                    self.checks.end_at(node, from)
-                }
-                Parts::Behind(_) | Parts::Somewhere => None,
-            };
-            let what = if at.is_none() { "log-given-up" } else { "log-cut-by-hand" };
-            self.coverage.hit(what, 1);
-            self.trace.line(self.now, || format!("node {node}: gives up what is behind {at:?}"));
-            self.crash(node);
-            self.discard_log(node, at)?;
-            self.schedule(self.now.plus(1), Event::Start(node));
-        }
-        Ok(true)
     }
 
     /// Whether all configured voters vote again. If not, asks the leader to promote one.
@@ -435,31 +503,6 @@ impl World {
         }
         false
     }
-
-    fn nothing_else_was_lost(&self) -> Result<(), Violation> {
-        let lost = self.lost.as_ref().expect("it was lost");
-        let fail = |text| Err(Violation::new("lost_in_silence", text));
-        if lost.know_more != 0 {
-            let nodes = lost.know_more;
-            return fail(format!("nodes {nodes:b} gave up committed entries, and did not say so"));
-        }
-        for machine in self.machines.iter().filter(|machine| self.belongs(machine.node)) {
-            let process = machine.process.as_ref().expect("all agree");
-            let entries = process.core.state().service().entries();
-            let all: BTreeSet<u64> = entries.iter().copied().collect();
-            let node = machine.node;
-            if all.len() != entries.len() {
-                return fail(format!("a command took effect twice on node {node}"));
-            }
-            if !entries.starts_with(&lost.before) {
-                return fail(format!("node {node} lacks what the survivor had"));
-            }
-            if let Some(number) = lost.answered.iter().find(|number| !all.contains(number)) {
-                return fail(format!("node {node} lacks {number:x}, answered since"));
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Machine {
@@ -476,7 +519,7 @@ impl Machine {
         let recovered = recover(&self.disk, &mut self.tier, &settings, &store, boot)?;
         let first = Sequence(at.map_or(0, |at| at.sequence.0) + 1);
         let last = recovered.tail.sequence;
-        self.files.0.unreported.set((first <= last).then_some(Discarded {
+        self.files.0.store_unreported((first <= last).then_some(Discarded {
             generation: recovered.last.generation,
             first,
             last,

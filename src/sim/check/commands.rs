@@ -1,10 +1,18 @@
-//! Checks that no command is in the committed log twice.
+//! Checks the commands in the committed log.
+//!
+//! # Invariants
+//!
+//! * `logged_twice`: no command is in the log twice.
+//! * `session_close`: no command follows the close of its session.
 
 use std::collections::BTreeMap;
+
+use zerocopy::FromBytes;
 
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
 use quorate_base::frame::expiry::Expiry;
+use quorate_base::frame::payload::SessionClose;
 use quorate_base::frame::{FrameHeader, Kind, run};
 use quorate_base::types::{Position, Sequence};
 
@@ -15,6 +23,8 @@ pub(super) struct Commands {
     checked: Position,
     /// The entry of each command, by session and client sequence.
     entries: BTreeMap<(u64, u64), Sequence>,
+    /// The entry of each close, by session.
+    closes: BTreeMap<u64, Sequence>,
 }
 
 impl Commands {
@@ -23,6 +33,11 @@ impl Commands {
         let from = self.checked.max(core.log().hot_base());
         self.checked = self.checked.max(applied);
         for (_, header, payload) in core.log().frames(from, applied) {
+            if header.kind() == Some(Kind::SessionClose)
+                && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
+            {
+                self.closes.insert(close.session.get(), header.sequence());
+            }
             if let Some(expiry) = Expiry::in_frame(&header, payload) {
                 for (number, _) in expiry.commands() {
                     self.add((expiry.session.0, number.0), header.sequence())?;
@@ -40,6 +55,11 @@ impl Commands {
     }
 
     fn add(&mut self, (session, number): (u64, u64), entry: Sequence) -> Checked {
+        if let Some(close) = self.closes.get(&session) {
+            let text =
+                format!("entry {entry} has a command of {session}, which {close} has closed");
+            return Err(Violation::new("session_close", text));
+        }
         let Some(first) = self.entries.insert((session, number), entry) else { return Ok(()) };
         let text = format!("command {session}/{number} is in entries {first} and {entry}");
         Err(Violation::new("logged_twice", text))

@@ -22,6 +22,7 @@
 
 use std::collections::BTreeMap;
 
+use super::frames::Frames;
 use super::{Checked, Violation};
 use crate::faults::members::Voters;
 use crate::host::machine::{GROUP, SimCore, Started};
@@ -48,6 +49,7 @@ pub(super) struct Logs {
     pub(super) observer_lag_ns: u64,
     /// The checksum chain at the end of every frame seen, and the first node that had the frame.
     chains: BTreeMap<(Term, Position), (Chain, usize)>,
+    pub(super) frames: Frames,
 }
 
 struct Node {
@@ -126,6 +128,7 @@ impl Logs {
             committed_at: vec![Nanos(0)],
             observer_lag_ns: 0,
             chains: BTreeMap::new(),
+            frames: Frames::default(),
         }
     }
 
@@ -225,7 +228,7 @@ impl Logs {
             let text = format!("the log of node {node} grows after the fence {}", observed.fence);
             return Err(Violation::new("fence", text));
         }
-        for (_, header, _) in core.log().frames(end.position, observed.tail.position) {
+        for (_, header, payload) in core.log().frames(end.position, observed.tail.position) {
             end = end.after(&header);
             known.ends.push(end);
             let (chain, first) =
@@ -237,6 +240,7 @@ impl Logs {
                 );
                 return Err(Violation::new("log_matching", text));
             }
+            self.frames.joined(node, end.position, &header, payload)?;
         }
         if end == observed.tail {
             return Ok(());

@@ -15,19 +15,25 @@
 //! which may lose committed entries.
 
 pub(crate) mod bank;
+mod claims;
 mod commands;
 mod effects;
+mod frames;
 mod held_names;
+pub(crate) mod hellos;
 mod history;
 mod leadership;
+mod levels;
 mod local;
 mod log;
 mod output;
+mod quotas;
 mod room;
 mod sessions;
 pub(crate) mod slow_reports;
 
 use bank::Bank;
+use claims::Claims;
 use commands::Commands;
 use effects::Effects;
 use history::History;
@@ -45,12 +51,15 @@ use crate::workload::client::{ClientResult, Ended};
 use crate::workload::reader::Read;
 use crate::world::coverage::Coverage;
 use crate::world::plan::Plan;
+use crate::world::wire::{Endpoint, SharedPort};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::{HardState, Shared};
 use quorate_base::types::{Leadership, Nanos, NodeId, Position, Sequence};
 use quorate_client::ReadOutcome;
+use quorate_control::changes::{Changes, MembershipChange};
 use quorate_control::message::VoterStatus;
+use quorate_control::output::Report;
 use quorate_journal::storage::memory_disk::MemoryDisk;
 use quorate_replica::Observation;
 
@@ -118,6 +127,12 @@ pub const CHECKERS: &[&str] = &[
     "stream_history",
     "stream_current",
     "stream_access",
+    "stream_whole",
+    "stream_progress",
+    "mold_requests",
+    "typed_state",
+    "typed_effects",
+    "session_close",
     "cut_kept",
     "fence",
     "log_matching",
@@ -147,8 +162,10 @@ pub const CHECKERS: &[&str] = &[
     "local_lag",
     "local_demand",
     "local_backward",
+    "local_wait",
     "wrong_answer",
     "keyed",
+    "replayed_hello",
     "in_charge",
     "lost_in_silence",
     "one_end",
@@ -163,8 +180,10 @@ pub const CHECKERS: &[&str] = &[
     "fairness",
     "feature_level",
     "revoked",
+    "session_quota",
     "held_names",
     "discard_report",
+    "history_notes",
     "failback",
     "raised_durability",
     "bad_disk",
@@ -175,6 +194,10 @@ pub const CHECKERS: &[&str] = &[
     "snapshot_request",
     "snapshot_history",
     "snapshot_rot",
+    "space_returned",
+    "log_reserve",
+    "space_refusal",
+    "serves_on_tight_disk",
     "backup",
     "restore",
     "log_copy",
@@ -187,6 +210,8 @@ pub const CHECKERS: &[&str] = &[
     "schema",
     "slow_report",
     "catch_up_frame",
+    "operator_success",
+    "corrupt_frame",
     "liveness",
     "recovery",
 ];
@@ -196,8 +221,10 @@ pub(crate) struct Checks {
     plan: Plan,
     logs: Logs,
     leaderships: Leaderships,
+    claims: Claims,
     history: History,
     commands: Commands,
+    levels: levels::Levels,
     /// `None` for a guest service, whose clients take no notes.
     sessions: Option<Sessions>,
     locals: Locals,
@@ -225,8 +252,10 @@ impl Checks {
             plan: plan.clone(),
             logs: Logs::new(plan),
             leaderships: Leaderships::new(plan),
+            claims: Claims::default(),
             history: History::new(plan.nodes, voters(plan)),
             commands: Commands::default(),
+            levels: levels::Levels::new(plan),
             sessions: plan.guest.is_none().then(Sessions::default),
             locals: Locals::default(),
             room: Room::new(plan),
@@ -257,11 +286,14 @@ impl Checks {
         self.leaderships.fence(node, observed)?;
         self.leaderships.quorum(now, node, observed, voters)?;
         self.logs.follow(now, node, core, observed, voters)?;
+        self.claims.see_list(core.list(), observed.commit);
         self.history.time(node, core.state().time())?;
         if self.leaderships.role(node, observed, voters)? {
             self.logs.leader_is_complete(node, observed.fence)?;
         }
         self.room.look(&self.plan, node, core);
+        self.levels.follow(node, core, observed.applied.0)?;
+        quotas::check(&self.plan, node, core)?;
         self.history.applied(node, core.state().service())?;
         self.commands.follow(core, observed.applied.0)?;
         self.sessions.as_mut().map_or(Ok(()), |it| it.follow(core, observed.applied.0))?;
@@ -280,14 +312,56 @@ impl Checks {
             return bank.look(node, now, process, coverage);
         }
         if self.rests {
-            // The handler goes on unchecked, or the senders would wait for it.
+            // The handler goes on unchecked, or the senders would wait for it. It may still owe an
+            // acknowledgement from before.
+            process.event_receiver.taken_through(process.event_seen);
             while let Some((delivery, _)) = process.event_receiver.try_take() {
                 process.event_receiver.acknowledge(delivery);
             }
             return Ok(());
         }
+        claims::restoring(node, process)?;
         let handler_ns = if now.0 < self.plan.chaos_ns { self.plan.load.handler_ns } else { 0 };
+        let asks = self.effects.asks(now, handler_ns);
+        self.room.check_admission(&self.plan, node, &process.core, asks)?;
         self.effects.look(node, now, handler_ns, process, coverage)
+    }
+
+    /// Checks the datagrams that the owner of `port` is about to send.
+    pub(crate) fn sends(&mut self, from: Endpoint, port: &SharedPort) -> Checked {
+        if self.rests {
+            return Ok(());
+        }
+        self.levels.sends(from, &port.borrow().outbox)
+    }
+
+    /// Records that `node` has accepted the operator's request with this number.
+    pub(crate) fn change_asked(&mut self, node: usize, number: u64, change: MembershipChange) {
+        self.claims.note_request(node, number, change);
+    }
+
+    /// Checks what `node` would now answer about that request.
+    pub(crate) fn change_answered(&mut self, node: usize, members: &Changes) -> Checked {
+        if self.rests {
+            return Ok(());
+        }
+        self.claims.answer(node, members)
+    }
+
+    /// Checks that a report of `node` is true.
+    pub(crate) fn reported(&self, node: usize, report: &Report, members: &Changes) -> Checked {
+        if self.rests {
+            return Ok(());
+        }
+        self.claims.report(node, report, members)
+    }
+
+    /// Checks that `node` has a reason to report a frame that failed verification.
+    pub(crate) fn bad_frame_reported(&mut self, node: usize, position: Position) -> Checked {
+        if self.rests {
+            return Ok(());
+        }
+        self.logs.frames.bad_frame_reported(node, position)
     }
 
     /// Records that `node` received from `from` an echo of a timestamp that it sent at `now`.
@@ -453,6 +527,7 @@ impl Checks {
             return Ok(());
         }
         self.history.restarted(node);
+        self.logs.frames.restarted(node);
         self.leaderships.started(node, started)?;
         self.logs.started(node, started)
     }

@@ -10,6 +10,9 @@
 //!   entries. Only a client that was replaced is told so. A name's numbers go on after an expiry,
 //!   unless `expired_names` was `forget` then, or an operator has ended its row since.
 //!   The row of each expired name has its last number, and there is no other closed row.
+//! * `takeover`: a client whose open session another one holds is told that it was replaced, and not
+//!   merely that the session is lost.
+//! * `session_close`: a close that waits for its confirmation ends only once the log has closed the session.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +69,10 @@ pub(crate) enum Noted {
         sequence: Sequence,
     },
     Replaced,
+    /// It has lost its session, and was not told that it is replaced.
+    SessionLost,
+    /// Its close has ended, and it had asked for a confirmation.
+    CloseConfirmed,
     Lost(CommandRange),
 }
 
@@ -104,6 +111,7 @@ struct Logged {
     inherited: u64,
     /// Its nonce, until it closes.
     nonce: Option<u64>,
+    is_closed: bool,
     credential: Option<(IdentityName, u64)>,
     holder: Option<u64>,
     /// The id of its name's row, if it has a name.
@@ -179,10 +187,12 @@ impl Sessions {
                 self.logged.entry(session).or_default().credential = SessionCredential::read(rest);
             }
             if header.kind() == Some(Kind::SessionClose)
-                && core.state().feature_level() >= LEVEL_7
                 && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
             {
-                self.close(close);
+                self.logged.entry(SessionId(close.session.get())).or_default().is_closed = true;
+                if core.state().feature_level() >= LEVEL_7 {
+                    self.close(close);
+                }
             }
             if let Some(expiry) = Expiry::in_frame(&header, payload) {
                 for (number, digest) in expiry.commands() {
@@ -327,7 +337,19 @@ impl Sessions {
             Noted::Replaced if logged.holder.is_none_or(|holder| holder == client) => {
                 return fail("takeover", "was told that it is replaced, but is not".to_owned());
             }
-            Noted::Replaced | Noted::Answered { outcome: Outcome::Unknown, .. } => {}
+            Noted::SessionLost if logged.is_taken_from(client) => {
+                return fail("takeover", "is replaced, but was not told so".to_owned());
+            }
+            Noted::CloseConfirmed if !logged.is_closed => {
+                return fail(
+                    "session_close",
+                    "has a confirmed close that is not logged".to_owned(),
+                );
+            }
+            Noted::Replaced
+            | Noted::SessionLost
+            | Noted::CloseConfirmed
+            | Noted::Answered { outcome: Outcome::Unknown, .. } => {}
             &Noted::Answered { number, hash, outcome, sequence } => {
                 let rejected = |why: Rejection| outcome == Outcome::Rejected { code: why.0 };
                 if rejected(Rejection::AFTER_MISMATCH) {
@@ -369,6 +391,11 @@ impl Sessions {
 }
 
 impl Logged {
+    /// An old client has no id, so it cannot be told that it is replaced.
+    fn is_taken_from(&self, client: u64) -> bool {
+        client != OLD_CLIENT && !self.is_closed && self.holder.is_some_and(|it| it != client)
+    }
+
     fn agrees_with(&self, takeover: &Takeover, taken_at: Option<u64>) -> bool {
         let (last, count) = (takeover.last_applied.0, takeover.replies.len() as u64);
         let first = (last + 1).saturating_sub(count);

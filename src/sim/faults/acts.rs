@@ -117,7 +117,7 @@ impl World {
     pub(crate) fn crash(&mut self, node: usize) {
         self.count_process(node);
         self.machines[node].crash_process();
-        self.hint_at_crash(node);
+        self.faults.hints.lend().hint_at_crash(self, node);
     }
 
     /// Whether the node is stateless, will be at its next start, or has damaged files.
@@ -127,6 +127,14 @@ impl World {
 
     /// Gives a node an empty disk.
     pub(crate) fn wipe(&mut self, node: usize) {
+        self.replace_disk(node);
+        if let Some(lost) = &self.lost {
+            lost.lend().forgets(node);
+        }
+    }
+
+    /// Like [`World::wipe`], for the forced-recovery phase itself.
+    pub(crate) fn replace_disk(&mut self, node: usize) {
         self.count_process(node);
         self.machines[node].replace_disk();
         self.faults.corruption.since[node] = None;
@@ -136,9 +144,7 @@ impl World {
         if !self.plan.observers[node] {
             self.founders |= 1 << node;
         }
-        if let Some(lost) = &mut self.lost {
-            lost.forgets(node);
-        }
+
         self.trace.line(self.now, || format!("node {node}: an empty disk"));
     }
 

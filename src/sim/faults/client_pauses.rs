@@ -31,26 +31,28 @@ impl Plan {
     }
 }
 
-impl World {
-    pub(crate) fn draw_client_pause(&mut self) {
-        if !self.plan.has(Fault::Nap) {
+impl ClientPauses {
+    pub(crate) fn draw_client_pause(&mut self, world: &mut World) {
+        if !world.plan.has(Fault::Nap) {
             return;
         }
-        let random = &mut self.faults.client_pauses.random;
-        let at = self.now.plus(random.below(2 * GAP_NS) + 1);
+        let random = &mut self.random;
+        let at = world.now.plus(random.below(2 * GAP_NS) + 1);
         let strike = Strike {
             fault: Fault::Nap,
             aimed: false,
             node: 0,
             other: 0,
-            sides: random.below(self.plan.clients as u64),
+            sides: random.below(world.plan.clients as u64),
             lasts_ns: LASTS_NS + random.below(LASTS_NS),
         };
-        if at.0 < self.plan.chaos_ns {
-            self.schedule(at, Event::PauseClient(strike));
+        if at.0 < world.plan.chaos_ns {
+            world.schedule(at, Event::PauseClient(strike));
         }
     }
+}
 
+impl World {
     /// Pauses a client.
     pub(crate) fn pause_client(&mut self, strike: &Strike) {
         let client = strike.sides as usize;

@@ -43,50 +43,48 @@ impl Hints {
             *at = local;
         }
     }
-}
 
-impl World {
     /// Sends hints about the crash of node `about` to most of the other nodes.
-    pub(crate) fn hint_at_crash(&mut self, about: usize) {
-        if !self.plan.crash_hints {
+    pub(crate) fn hint_at_crash(&mut self, world: &mut World, about: usize) {
+        if !world.plan.crash_hints {
             return;
         }
-        for node in 0..self.plan.nodes {
-            let random = &mut self.faults.hints.random;
-            let at = self.now.plus(random.below(self.plan.heartbeat_ns));
+        for node in 0..world.plan.nodes {
+            let random = &mut self.random;
+            let at = world.now.plus(random.below(world.plan.heartbeat_ns));
             if node != about && random.below(LOST_ONE_IN) > 0 {
-                self.schedule(at, Event::Hint { node, about });
+                world.schedule(at, Event::Hint { node, about });
             }
         }
     }
 
-    pub(crate) fn draw_false_hints(&mut self) {
-        let gap_ns = GAP_TIMEOUTS * self.plan.leader_timeout_ns;
-        let at = self.now.plus(self.faults.hints.random.below(2 * gap_ns) + 1);
-        if self.plan.crash_hints && at.0 < self.plan.chaos_ns {
-            self.schedule(at, Event::FalseHints);
+    pub(crate) fn draw_false_hints(&mut self, world: &mut World) {
+        let gap_ns = GAP_TIMEOUTS * world.plan.leader_timeout_ns;
+        let at = world.now.plus(self.random.below(2 * gap_ns) + 1);
+        if world.plan.crash_hints && at.0 < world.plan.chaos_ns {
+            world.schedule(at, Event::FalseHints);
         }
     }
 
     /// Gives most followers a hint about their leader at the same moment.
-    pub(crate) fn give_false_hints(&mut self) {
-        for node in 0..self.plan.nodes {
-            let process = self.machines[node].process.as_ref();
+    pub(crate) fn give_false_hints(&mut self, world: &mut World) {
+        for node in 0..world.plan.nodes {
+            let process = world.machines[node].process.as_ref();
             if let Some((leader, _)) =
                 process.and_then(|process| process.controller.watched_leader())
-                && self.faults.hints.random.below(4) > 0
+                && self.random.below(4) > 0
             {
                 let about = usize::from(leader.0);
-                self.coverage.hit("false-hint", self.machines[about].process.is_some().into());
-                self.hint_arrives(node, about);
+                world.coverage.hit("false-hint", world.machines[about].process.is_some().into());
+                self.hint_arrives(world, node, about);
             }
         }
     }
 
-    pub(crate) fn hint_arrives(&mut self, node: usize, about: usize) {
-        if self.machines[node].process.is_some() {
-            self.faults.hints.nodes[node].waiting.push(about);
-            self.wake(node, Part::Control, self.now);
+    pub(crate) fn hint_arrives(&mut self, world: &mut World, node: usize, about: usize) {
+        if world.machines[node].process.is_some() {
+            self.nodes[node].waiting.push(about);
+            world.wake(node, Part::Control, world.now);
         }
     }
 
@@ -94,12 +92,13 @@ impl World {
     /// one heartbeat interval after its own hint, and two after the leader's last message.
     pub(crate) fn tick_controller(
         &mut self,
+        world: &mut World,
         node: usize,
         local: Nanos,
         core_status: CoreStatus,
     ) -> Result<(), Violation> {
-        let control = &mut self.machines[node].process.as_mut().expect("it runs").controller;
-        let inbox = &mut self.faults.hints.nodes[node];
+        let control = &mut world.machines[node].process.as_mut().expect("it runs").controller;
+        let inbox = &mut self.nodes[node];
         let backed = control.watched_leader().filter(|_| control.election().backs_leader(local));
         for about in inbox.waiting.drain(..) {
             if control.crash_hint(local, NodeId(about as u16)) {
@@ -113,15 +112,15 @@ impl World {
         let index = usize::from(leader.0);
         let silent_ns = local.since(core_status.heard.max(inbox.received_at[index]));
         let probed_ns = inbox.hinted_at[index].map_or(0, |at| local.since(at));
-        if silent_ns < 2 * self.plan.heartbeat_ns || probed_ns < self.plan.heartbeat_ns {
+        if silent_ns < 2 * world.plan.heartbeat_ns || probed_ns < world.plan.heartbeat_ns {
             let text = format!(
                 "node {node} gives up node {leader} after {silent_ns} ns of silence \
                  and {probed_ns} ns of probing"
             );
             return Err(Violation::deposed(text));
         }
-        self.coverage.hit("hint-confirmed", 1);
-        self.trace.line(self.now, || format!("node {node}: suspects node {leader}"));
+        world.coverage.hit("hint-confirmed", 1);
+        world.trace.line(world.now, || format!("node {node}: suspects node {leader}"));
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use super::nemesis::Phase;
 use crate::check::Violation;
 use crate::features::Feature;
 use crate::host::machine::{GROUP, Part};
+use crate::operator::held_names;
 use crate::workload::client::{ClientResult, Ended};
 use crate::world::World;
 use crate::world::plan::Plan;
@@ -138,67 +139,67 @@ pub(crate) fn identity_link(
     ))
 }
 
-impl World {
+impl Credentials {
     /// Acts as the operator at `node`, if it serves as leader.
-    pub(crate) fn manage_identities(&mut self, node: usize) {
-        let process = self.machines[node].process.as_ref().expect("it runs");
+    pub(crate) fn manage_identities(&mut self, world: &mut World, node: usize) {
+        let process = world.machines[node].process.as_ref().expect("it runs");
         if process.identity_changes.is_none()
-            || !self.plan.uses(Feature::Revocations)
+            || !world.plan.uses(Feature::Revocations)
             || !matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
         {
             return;
         }
-        let (registry, known) =
-            (process.core.state().identities().registry(), &mut self.faults.credentials);
+        let registry = process.core.state().identities().registry();
         // A deposed leader has an older registry.
-        let is_newer = registry.changed() > known.changed;
-        known.changed = known.changed.max(registry.changed());
-        for (number, client) in self.clients.iter_mut().enumerate() {
-            let (current, since) = &mut known.current[number];
-            let id = registry.find(name(&self.plan, number)).map(|issued| issued.id);
+        let is_newer = registry.changed() > self.changed;
+        self.changed = self.changed.max(registry.changed());
+        for (number, client) in world.clients.iter_mut().enumerate() {
+            let (current, since) = &mut self.current[number];
+            let id = registry.find(name(&world.plan, number)).map(|issued| issued.id);
             if is_newer && id != *current {
                 if let Some(revoked) = core::mem::replace(current, id) {
-                    known.revoked_at.insert(revoked, self.now);
-                    self.coverage.hit("credential-revoked", 1);
+                    self.revoked_at.insert(revoked, world.now);
+                    world.coverage.hit("credential-revoked", 1);
                 }
-                *since = self.now;
+                *since = world.now;
             }
             if client.credential != *current
-                && self.now.since(*since) >= DELIVERY_NS / self.plan.pace
+                && world.now.since(*since) >= DELIVERY_NS / world.plan.pace
             {
                 client.credential = *current;
                 client.budget += COMMANDS;
-                client.restart(&self.plan);
+                client.restart(&world.plan);
             }
         }
-        if self.phase == Phase::Chaos
-            && known.requests < CHANGES_MAX
-            && self.now >= known.request_at
+        if world.phase == Phase::Chaos
+            && self.requests < CHANGES_MAX
+            && world.now >= self.request_at
         {
-            self.request_identity_change(node);
+            self.request_identity_change(world, node);
         }
     }
 
     /// The leader may drop the request, or lose it with its leadership.
-    fn request_identity_change(&mut self, node: usize) {
-        let known = &mut self.faults.credentials;
-        known.requests += 1;
-        known.request_at = self.now.plus(known.random.below(2 * self.plan.chaos_ns / CHANGES_MAX));
-        let client = known.random.below(self.plan.clients as u64) as usize;
-        let (name, key) = (name(&self.plan, client), Secret::new(KEY, keyed_hash).fingerprint());
-        let change = match known.current[client].0 {
-            Some(id) if known.random.below(2) == 0 => Change { name, id, action: Action::Revoke },
+    fn request_identity_change(&mut self, world: &mut World, node: usize) {
+        self.requests += 1;
+        self.request_at = world.now.plus(self.random.below(2 * world.plan.chaos_ns / CHANGES_MAX));
+        let client = self.random.below(world.plan.clients as u64) as usize;
+        let (name, key) = (name(&world.plan, client), Secret::new(KEY, keyed_hash).fingerprint());
+        let change = match self.current[client].0 {
+            Some(id) if self.random.below(2) == 0 => Change { name, id, action: Action::Revoke },
             current => {
                 let action = Action::Issue { key, replaces: current.unwrap_or(0) };
-                Change { name, id: known.requests, action }
+                Change { name, id: self.requests, action }
             }
         };
-        self.submit_identity_change(node, change);
+        world.submit_identity_change(node, change);
     }
+}
 
+impl World {
     pub(crate) fn submit_identity_change(&mut self, node: usize, change: Change) {
         self.trace.line(self.now, || format!("node {node}: is to make {change:?}"));
-        let record = change.record().with_held_names(self.holds_names());
+        let record = change.record().with_held_names(held_names::holds_names(self));
         let process = self.process(node);
         if let Some(changes) = &process.identity_changes {
             let _ = changes.try_send((record, Who::default()));

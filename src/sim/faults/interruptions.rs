@@ -41,7 +41,7 @@ pub(crate) enum Interrupt {
 }
 
 pub(crate) struct Interruptions {
-    pub(crate) when: Interrupt,
+    when: Interrupt,
     random: Prng,
     /// Bit mask of the nodes that have been interrupted. Their next attempt succeeds.
     struck: u32,
@@ -50,6 +50,10 @@ pub(crate) struct Interruptions {
 impl Interruptions {
     pub(crate) fn new(seed: u64) -> Self {
         Self { when: Interrupt::Never, random: Prng::new(seed ^ 0x5354_4550), struck: 0 }
+    }
+
+    pub(crate) const fn set(&mut self, when: Interrupt) {
+        self.when = when;
     }
 
     /// The number of disk changes after which `node` crashes, if it does.
@@ -64,41 +68,48 @@ impl Interruptions {
         self.struck |= 1 << node;
         Some(changes)
     }
-}
 
-impl World {
     /// Precedes a start that would force a generation, and may replace it by an interrupted one.
-    pub(crate) fn interrupt_opening(&mut self, node: usize) -> Result<(), Violation> {
-        if let Some(Alone::Survivor | Alone::Confirmed { .. }) = self.machines[node].alone
-            && let Some(changes) = self.faults.interruptions.draw(node)
-            && !self.crash_while_opening(node, changes)?
+    pub(crate) fn interrupt_opening(
+        &mut self,
+        world: &mut World,
+        node: usize,
+    ) -> Result<(), Violation> {
+        if let Some(Alone::Survivor | Alone::Confirmed { .. }) = world.machines[node].alone
+            && let Some(changes) = self.draw(node)
+            && !self.crash_while_opening(world, node, changes)?
         {
-            self.machines[node].alone = Some(Alone::Survivor);
+            world.machines[node].alone = Some(Alone::Survivor);
         }
         Ok(())
     }
 
     /// Crashes the node after `changes`, lets it start once, and leaves it down. Returns whether it
     /// has opened its generation.
-    fn crash_while_opening(&mut self, node: usize, changes: u64) -> Result<bool, Violation> {
-        let before = self.stored_state(node)?.leadership.generation;
-        let local = self.machines[node].clock.local(self.now);
-        let machine = &mut self.machines[node];
+    fn crash_while_opening(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        changes: u64,
+    ) -> Result<bool, Violation> {
+        let before = world.stored_state(node)?.leadership.generation;
+        let local = world.machines[node].clock.local(world.now);
+        let machine = &mut world.machines[node];
         machine.disk.stop_after(changes);
-        let result = machine.start(&self.plan, local, changes);
+        let result = machine.start(&world.plan, local, changes);
         let is_interrupted = machine.disk.has_stopped();
         machine.crash_process();
         if !is_interrupted {
             result.map_err(|error| failed(node, &error))?;
         }
-        let left = self.stored_state(node)?;
+        let left = world.stored_state(node)?;
         let is_entered = left.leadership.generation != before;
         // Before that, a power loss would take entries that the campaign counts on.
         if left.is_opening() || is_entered {
-            self.maybe_lose_power(node);
+            self.maybe_lose_power(world, node);
         }
-        let machine = &mut self.machines[node];
-        let started = machine.start(&self.plan, local, changes);
+        let machine = &mut world.machines[node];
+        let started = machine.start(&world.plan, local, changes);
         let is_open = started.map_err(|error| failed(node, &error))?.fence.generation != before;
         machine.crash_process();
         let step = match (left.is_opening(), is_open) {
@@ -108,7 +119,7 @@ impl World {
             (false, true) => "opening-entered",
         };
         if is_interrupted {
-            self.count_step(node, step, changes);
+            count_step(world, node, step, changes);
         }
         Ok(is_open)
     }
@@ -117,57 +128,60 @@ impl World {
     /// the node then finds its divergence again.
     pub(crate) fn discard_log(
         &mut self,
+        world: &mut World,
         node: usize,
         at: Option<Predecessor>,
     ) -> Result<(), Violation> {
-        let Some(changes) = self.faults.interruptions.draw(node) else {
-            let discarded = self.machines[node].give_up(&self.plan, at);
+        let Some(changes) = self.draw(node) else {
+            let discarded = world.machines[node].give_up(&world.plan, at);
             return discarded.map_err(|error| failed(node, &error));
         };
-        let (epoch, saved) = (self.stored_state(node)?.cut_epoch(), self.saved_files(node));
-        let machine = &mut self.machines[node];
+        let (epoch, saved) = (world.stored_state(node)?.cut_epoch(), saved_files(world, node));
+        let machine = &mut world.machines[node];
         machine.disk.stop_after(changes);
-        let result = machine.give_up(&self.plan, at);
+        let result = machine.give_up(&world.plan, at);
         if !machine.disk.has_stopped() {
             machine.disk.stop_after(u64::MAX);
             return result.map_err(|error| failed(node, &error));
         }
         machine.crash_process();
-        let recorded = self.stored_state(node)?.truncation.filter(|it| it.epoch > epoch);
+        let recorded = world.stored_state(node)?.truncation.filter(|it| it.epoch > epoch);
         let step = match recorded {
             Some(truncation) if truncation.at.position == Position(0) => "whole-discard-recorded",
             Some(_) => "discard-recorded",
             None if at.is_none() => "whole-discard-not-begun",
-            None if self.saved_files(node) > saved => "discard-saved",
+            None if saved_files(world, node) > saved => "discard-saved",
             None => "discard-not-begun",
         };
-        self.count_step(node, step, changes);
-        self.maybe_lose_power(node);
+        count_step(world, node, step, changes);
+        self.maybe_lose_power(world, node);
         Ok(())
     }
 
-    fn maybe_lose_power(&mut self, node: usize) {
-        if self.faults.interruptions.random.below(2) == 0 {
-            let seed = self.faults.interruptions.random.next_u64();
-            self.power_off(node, seed);
+    fn maybe_lose_power(&mut self, world: &mut World, node: usize) {
+        if self.random.below(2) == 0 {
+            let seed = self.random.next_u64();
+            world.power_off(node, seed);
         }
     }
+}
 
-    fn count_step(&mut self, node: usize, step: &'static str, changes: u64) {
-        self.trace.line(self.now, || format!("node {node}: crashes at change {changes}: {step}"));
-        self.coverage.hit(step, 1);
-    }
+fn count_step(world: &mut World, node: usize, step: &'static str, changes: u64) {
+    world.trace.line(world.now, || format!("node {node}: crashes at change {changes}: {step}"));
+    world.coverage.hit(step, 1);
+}
 
+fn saved_files(world: &World, node: usize) -> usize {
+    let names = world.machines[node].disk.list().unwrap_or_default();
+    names.iter().filter(|name| name.starts_with("quarantine/")).count()
+}
+
+impl World {
     pub(crate) fn stored_state(&self, node: usize) -> Result<NodeState, Violation> {
         let id = NodeId(node as u16);
         let store = NodeStateStore::open(&self.machines[node].disk, GROUP, id);
         let state = store.map_err(|error| failed(node, &error))?.state();
         Ok(state.unwrap_or_else(|| NodeState::blank(GROUP, id)))
-    }
-
-    fn saved_files(&self, node: usize) -> usize {
-        let names = self.machines[node].disk.list().unwrap_or_default();
-        names.iter().filter(|name| name.starts_with("quarantine/")).count()
     }
 }
 

@@ -138,11 +138,12 @@ impl World {
             return;
         }
         let promotion = controller.promotion(&request);
-        if controller.members_mut().ask(local, request, PATIENCE_NS).is_ok() {
+        if let Ok(number) = controller.members_mut().ask(local, request, PATIENCE_NS) {
+            self.checks.change_asked(leader, number, request);
             controller.members_mut().set_host(host);
             controller.members_mut().set_promotion(promotion);
             if request == MembershipChange::Remove(id) {
-                self.operator.keys.leaving |= 1 << node;
+                self.operator.keys.lend().see_removal(node);
             }
             process.change = Some(name);
             self.trace.line(self.now, || format!("node {leader}: is to change {request:?}"));

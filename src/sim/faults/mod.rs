@@ -22,6 +22,7 @@ pub(super) mod stories;
 pub(super) mod takeovers;
 
 use self::interruptions::Interruptions;
+use crate::world::actor::Actor;
 use crate::world::plan::Plan;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
@@ -30,19 +31,19 @@ use quorate_base::types::Nanos;
 /// kind does not change which others a seed draws.
 pub(crate) struct Faults {
     pub(crate) corruption: repair::Corruption,
-    pub(crate) hints: hints::Hints,
-    names: names::NameOperator,
-    pub(crate) credentials: identities::Credentials,
-    pub(crate) interruptions: Interruptions,
+    pub(crate) hints: Actor<hints::Hints>,
+    pub(crate) names: Actor<names::NameOperator>,
+    pub(crate) credentials: Actor<identities::Credentials>,
+    pub(crate) interruptions: Actor<Interruptions>,
     pub(crate) slow_commands: Option<slow_commands::SlowCommands>,
     /// By node: the datagrams that it received, to replay them.
     pub(crate) captured: Vec<replay::Captured>,
-    host: host_faults::HostFaults,
-    restrictions: restricted_clients::Restrictions,
-    client_pauses: client_pauses::ClientPauses,
-    departures: departures::Departures,
-    takeovers: takeovers::Takeovers,
-    locations: locations::LocationChanges,
+    pub(crate) host: Actor<host_faults::HostFaults>,
+    pub(crate) restrictions: Actor<restricted_clients::Restrictions>,
+    pub(crate) client_pauses: Actor<client_pauses::ClientPauses>,
+    pub(crate) departures: Actor<departures::Departures>,
+    pub(crate) takeovers: Actor<takeovers::Takeovers>,
+    pub(crate) locations: Actor<locations::LocationChanges>,
     /// Bit mask of the nodes whose disk is from another bootstrap.
     foreign_disks: u32,
 }
@@ -51,18 +52,18 @@ impl Faults {
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             corruption: repair::Corruption::new(plan.seed, plan.nodes),
-            hints: hints::Hints::new(plan.seed, plan.nodes),
-            names: names::NameOperator::new(plan.seed),
-            credentials: identities::Credentials::new(plan),
-            interruptions: Interruptions::new(plan.seed),
+            hints: Actor::new(hints::Hints::new(plan.seed, plan.nodes)),
+            names: Actor::new(names::NameOperator::new(plan.seed)),
+            credentials: Actor::new(identities::Credentials::new(plan)),
+            interruptions: Actor::new(Interruptions::new(plan.seed)),
             slow_commands: slow_commands::SlowCommands::of(plan),
-            captured: (0..plan.nodes).map(|_| replay::Captured::default()).collect(),
-            host: host_faults::HostFaults::new(plan.seed),
-            restrictions: restricted_clients::Restrictions::new(plan.seed),
-            client_pauses: client_pauses::ClientPauses::new(plan.seed),
-            departures: departures::Departures::new(plan),
-            takeovers: takeovers::Takeovers::new(plan.seed),
-            locations: locations::LocationChanges::default(),
+            captured: (0..plan.nodes).map(|_| replay::Captured::new(plan)).collect(),
+            host: Actor::new(host_faults::HostFaults::new(plan.seed)),
+            restrictions: Actor::new(restricted_clients::Restrictions::new(plan.seed)),
+            client_pauses: Actor::new(client_pauses::ClientPauses::new(plan.seed)),
+            departures: Actor::new(departures::Departures::new(plan)),
+            takeovers: Actor::new(takeovers::Takeovers::new(plan.seed)),
+            locations: Actor::new(locations::LocationChanges::default()),
             foreign_disks: 0,
         }
     }

@@ -23,23 +23,21 @@ impl NameOperator {
     pub(super) fn new(seed: u64) -> Self {
         Self { random: Prng::new(seed ^ 0x524F_5753), change_at: Nanos(0) }
     }
-}
 
-impl World {
     /// Acts as the operator at `node`, if it serves as leader.
-    pub(crate) fn manage_names(&mut self, node: usize) {
-        let process = self.machines[node].process.as_ref().expect("it runs");
-        let operator = &mut self.faults.names;
+    pub(crate) fn manage_names(&mut self, world: &mut World, node: usize) {
+        let process = world.machines[node].process.as_ref().expect("it runs");
+
         let Some(names) = &process.names else { return };
-        if self.phase != Phase::Chaos
-            || self.now < operator.change_at
+        if world.phase != Phase::Chaos
+            || world.now < self.change_at
             || !matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
         {
             return;
         }
-        let random = &mut operator.random;
-        operator.change_at = self.now.plus(random.below(2 * self.plan.chaos_ns / CHANGES));
-        let place = random.below(2 * self.plan.clients as u64) as usize;
+        let random = &mut self.random;
+        self.change_at = world.now.plus(random.below(2 * world.plan.chaos_ns / CHANGES));
+        let place = random.below(2 * world.plan.clients as u64) as usize;
         let change = match process.core.state().names_below(usize::MAX).nth(place) {
             Some((_, row)) => NameChange::End { row: row.id, used: Timestamp(u64::MAX) },
             None if random.below(3) == 0 => NameChange::SetExpired(ExpiredNames::Forget),
@@ -48,7 +46,7 @@ impl World {
         // The leader may drop the request, or lose it with its leadership.
         let _ = names.changes.try_send((change, Who::default()));
         let _ = process.control_link.to_core.try_send(ControlToCore::Identities);
-        self.trace.line(self.now, || format!("node {node}: is {change}"));
-        self.wake_soon(node, Part::Core);
+        world.trace.line(world.now, || format!("node {node}: is {change}"));
+        world.wake_soon(node, Part::Core);
     }
 }

@@ -9,11 +9,17 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
+use crate::campaigns::closing::{self, GroupEnd};
+use crate::campaigns::contention::{self, Contention};
+use crate::campaigns::skipping::{self, Skipping};
 use crate::campaigns::survivors::Stage;
+use crate::campaigns::survivors::{self, Lost};
 use crate::check::Violation;
+use crate::faults::locations;
 use crate::faults::{self, Fault, Strike};
 use crate::features::Feature;
 use crate::host::machine::Part;
+use crate::operator::{accepted_loss, take_over};
 use crate::workload::client::SimClient;
 use crate::world::paths::Traffic;
 use crate::world::plan::Plan;
@@ -119,8 +125,8 @@ impl World {
         self.draw_strike();
         self.draw_hand_over();
         self.draw_rot();
-        self.draw_host_fault();
-        self.draw_false_hints();
+        self.faults.host.lend().draw_host_fault(self);
+        self.faults.hints.lend().draw_false_hints(self);
         for (at, strike) in faults::draw_durability_policy(&self.plan) {
             self.nemesis.memory_may_count = true;
             self.schedule(Nanos(at), Event::Strike(strike));
@@ -128,10 +134,10 @@ impl World {
         for (at, strike) in faults::draw_members(&self.plan) {
             self.schedule(Nanos(at), Event::Strike(strike));
         }
-        self.draw_restriction();
-        self.draw_client_pause();
-        self.draw_takeover();
-        self.draw_departure();
+        self.faults.restrictions.lend().draw_restriction(self);
+        self.faults.client_pauses.lend().draw_client_pause(self);
+        self.faults.takeovers.lend().draw_takeover(self);
+        self.faults.departures.lend().draw_departure(self);
         self.begin_stories();
         self.schedule(Nanos(self.plan.chaos_ns), Event::Next(Phase::Calm));
     }
@@ -230,7 +236,7 @@ impl World {
             Fault::Nap => self.pause_client(strike),
             Fault::Ladder => {
                 self.change_durability(sides);
-                self.change_location(sides);
+                locations::change_location(self, sides);
             }
             Fault::Members => self.change_member(node, sides),
             _ => {
@@ -251,7 +257,7 @@ impl World {
 
     /// The fault budget: one good copy of everything acknowledged must remain, so that a stalled
     /// cluster is always a bug.
-    fn may_strike(&self, strike: &Strike) -> bool {
+    pub(crate) fn may_strike(&self, strike: &Strike) -> bool {
         if self.plan.excludes(strike.fault) {
             return false;
         }
@@ -270,6 +276,8 @@ impl World {
             Fault::PowerLoss if damaged && self.nemesis.blank != 1 << strike.node => false,
             // Committed entries may exist only in memory, so only a minority may lose power.
             Fault::Blackout => !memory_counts,
+            // While members change, no minority is known.
+            Fault::PowerLoss if self.plan.members_change => !memory_counts,
             Fault::PowerLoss if self.plan.observers[strike.node] => true,
             Fault::PowerLoss if memory_counts => {
                 let shaky = |node: usize| {
@@ -410,13 +418,19 @@ impl World {
         }
     }
 
-    /// Enters a phase, or checks again whether it is complete.
-    pub(crate) fn enter(&mut self, phase: Phase) -> Result<(), Violation> {
+    /// Returns whether the phase is new.
+    pub(crate) fn set_phase(&mut self, phase: Phase) -> bool {
         let first = phase != self.phase;
         if first {
             self.trace.line(self.now, || format!("phase: {phase:?}"));
         }
         self.phase = phase;
+        first
+    }
+
+    /// Enters a phase, or checks again whether it is complete.
+    pub(crate) fn enter(&mut self, phase: Phase) -> Result<(), Violation> {
+        let first = self.set_phase(phase);
         match phase {
             Phase::Chaos | Phase::Over => {}
             Phase::Calm => {
@@ -448,22 +462,24 @@ impl World {
                 if first {
                     // The nodes cannot all be at the end of a log that keeps growing.
                     self.clients.iter_mut().for_each(|client| client.allow(0));
-                    self.restrict_one_client();
+                    self.faults.restrictions.lend().restrict_one_client(self);
                 }
-                self.free_client_of_removed_node();
+                self.faults.restrictions.lend().free_client_of_removed_node(self);
                 self.discard_stranded_logs();
-                if self.all_agree() && self.restricted_client_is_served() {
+                if self.all_agree()
+                    && self.faults.restrictions.lend().restricted_client_is_served(self)
+                {
                     self.phase = Phase::Over;
                     self.checks.finish(|node| self.belongs(node))?;
                     return self.begin_last_operation();
                 }
                 self.look_again(until, phase)?;
             }
-            Phase::Contended => self.see_contention()?,
-            Phase::Closing { until } => self.see_closing(until)?,
-            Phase::Skipping { until } => self.see_skipping(until)?,
+            Phase::Contended => Contention::of(self).see_contention(self)?,
+            Phase::Closing { until } => GroupEnd::of(self).see_closing(self, until)?,
+            Phase::Skipping { until } => Skipping::of(self).see_skipping(self, until)?,
             Phase::Overloaded { node, since } => self.see_overload(node, since)?,
-            Phase::Lost(stage) => self.enter_loss(stage)?,
+            Phase::Lost(stage) => Lost::of(self).enter_loss(self, stage)?,
         }
         Ok(())
     }
@@ -471,24 +487,24 @@ impl World {
     /// Begins the next operation that follows the convergence, if the run has one.
     fn begin_last_operation(&mut self) -> Result<(), Violation> {
         if self.plan.uses(Feature::Contention) && self.contention.is_none() {
-            self.begin_contention()
+            contention::begin_contention(self)
         } else if (0..self.plan.nodes).any(|node| !self.belongs(node)) {
             // The simulated operator of the other ones waits for every configured node.
             Ok(())
         } else if self.plan.stops && self.group_end.is_none() {
-            self.begin_closing()
+            closing::begin_closing(self)
         } else if self.plan.loses_its_quorum() {
             self.group_end = None; // a forced recovery may shorten the logs that the stop has left
-            self.begin_loss()
+            survivors::begin_loss(self)
         } else if self.plan.uses(Feature::SiteTakeOver) {
             self.group_end = None;
-            self.begin_take_over()
+            take_over::begin_take_over(self)
         } else if self.plan.uses(Feature::Skip) {
-            self.begin_skipping()
+            skipping::begin_skipping(self)
         } else if self.plan.uses(Feature::Backlog) {
             self.begin_overload()
         } else if self.plan.host_faults && self.plan.nodes == 1 {
-            self.begin_damage_of_sole_voter()
+            accepted_loss::begin_damage_of_sole_voter(self)
         } else {
             Ok(())
         }
@@ -505,7 +521,7 @@ impl World {
     }
 
     fn calm(&mut self) {
-        self.correct_clock();
+        self.faults.host.lend().correct_clock(self);
         self.paths.heal();
         for node in 0..self.plan.nodes {
             self.machines[node].disk.set_space(None);

@@ -1,4 +1,4 @@
-//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 8.
+//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 9.
 //!
 //! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In some other
 //! runs, a node whose disk is replaced comes back with one for a while.
@@ -16,7 +16,7 @@ use crate::host::machine::Machine;
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::levels::{
-    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL,
+    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL,
 };
 use quorate_base::types::Nanos;
 
@@ -29,7 +29,7 @@ impl Plan {
         let mixed = if node == 0 { OUTPUT_LEVEL } else { SERVICE_LEVEL };
         let unfinalized = [SERVICE_LEVEL, OUTPUT_LEVEL, mixed, LEVEL_4];
         let drawn = if self.mutant.is_none() && self.chance("finalized-before", 25) {
-            self.pick("older-level", &[LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8])
+            self.pick("older-level", &[LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9])
         } else {
             self.pick("older-level", &unfinalized)
         };

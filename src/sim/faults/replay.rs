@@ -1,10 +1,14 @@
-//! Captures datagrams and delivers them again much later, as a network may.
+//! Captures datagrams and delivers them again much later, as a network may. Only keys protect against
+//! the replay of a client's datagrams, so only runs with keys have that.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use crate::features::Feature;
+use crate::world::plan::Plan;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
+use quorate_base::prng::Prng;
 use quorate_base::types::{Leadership, Nanos};
 use quorate_transport::stream::datagram::{DatagramKind, FLAG_LANE, parse};
 
@@ -23,6 +27,10 @@ type Datagrams = VecDeque<(usize, Rc<[u8]>)>;
 /// The most recent datagrams sent to one node, oldest first.
 #[derive(Default)]
 pub(crate) struct Captured {
+    has_clients: bool,
+    /// Hellos are kept apart, because the clients' other datagrams would soon displace them.
+    hellos: Datagrams,
+    of_clients: Datagrams,
     control: VecDeque<Rc<[u8]>>,
     data: Datagrams,
     /// The most recent status messages that the node received as leader, by leadership.
@@ -30,6 +38,30 @@ pub(crate) struct Captured {
 }
 
 impl Captured {
+    pub(super) fn new(plan: &Plan) -> Self {
+        let has_clients = plan.uses(Feature::Keys) && plan.chance("replayed-clients", 40);
+        Self { has_clients, ..Self::default() }
+    }
+
+    /// Captures a datagram for the core.
+    pub(crate) fn arrives(&mut self, from: Endpoint, bytes: &Rc<[u8]>) {
+        match from {
+            Endpoint::Node(node) => self.data(node, bytes),
+            Endpoint::Client(client) if self.has_clients => self.client(client, bytes),
+            Endpoint::Client(_) => {}
+        }
+    }
+
+    fn client(&mut self, from: usize, bytes: &Rc<[u8]>) {
+        let Ok((_, kind, _)) = parse(bytes, crate::host::machine::GROUP) else { return };
+        let kept =
+            if kind == DatagramKind::Hello { &mut self.hellos } else { &mut self.of_clients };
+        if kept.len() == KEPT_MAX {
+            kept.pop_front();
+        }
+        kept.push_back((from, Rc::clone(bytes)));
+    }
+
     pub(crate) fn control(&mut self, bytes: &Rc<[u8]>) {
         if self.control.len() == KEPT_MAX {
             self.control.pop_front();
@@ -57,7 +89,7 @@ impl Captured {
     }
 
     /// Captures a datagram between cores. Skips heartbeats, which are frequent and carry little.
-    pub(crate) fn data(&mut self, from: usize, bytes: &Rc<[u8]>) {
+    fn data(&mut self, from: usize, bytes: &Rc<[u8]>) {
         let Ok((header, kind, _)) = parse(bytes, crate::host::machine::GROUP) else { return };
         if kind == DatagramKind::Heartbeat {
             return;
@@ -101,7 +133,20 @@ impl World {
         let data = window(captured.data.len(), draw >> 20);
         let control: Vec<_> = captured.control.range(control).cloned().collect();
         let data: Vec<_> = captured.data.range(data).cloned().collect();
+        let mut random = Prng::new(draw);
+        let of_clients: Vec<_> = [&captured.hellos, &captured.of_clients]
+            .into_iter()
+            .flat_map(|kept| kept.range(window(kept.len(), random.next_u64())).cloned())
+            .collect();
         let mut after = 0;
+        for (from, bytes) in of_clients {
+            after += random.below(Nanos::MILLISECOND);
+            let from = Endpoint::Client(from);
+            let event = Event::Arrive { from, to: Endpoint::Node(node), bytes };
+            self.schedule(self.now.plus(after), event);
+            self.coverage.hit("client-replayed", 1);
+        }
+        after = 0;
         for bytes in control {
             after += self.random.below(100_000);
             let event = Event::Control { to: node, bytes };

@@ -34,67 +34,67 @@ impl Restrictions {
     pub(super) fn new(seed: u64) -> Self {
         Self { random: Prng::new(seed ^ 0x4F50_454E), last: None }
     }
-}
 
-impl World {
-    pub(crate) fn draw_restriction(&mut self) {
-        if !self.plan.has(Fault::OneDoor) {
+    pub(crate) fn draw_restriction(&mut self, world: &mut World) {
+        if !world.plan.has(Fault::OneDoor) {
             return;
         }
-        let random = &mut self.faults.restrictions.random;
-        let at = self.now.plus(random.below(2 * GAP_NS) + 1);
+        let random = &mut self.random;
+        let at = world.now.plus(random.below(2 * GAP_NS) + 1);
         let strike = Strike {
             fault: Fault::OneDoor,
             aimed: false,
             node: 0,
-            other: random.below(self.plan.nodes as u64) as usize,
-            sides: random.below(self.plan.clients as u64),
+            other: random.below(world.plan.nodes as u64) as usize,
+            sides: random.below(world.plan.clients as u64),
             lasts_ns: random.below(LASTS_NS) + 1,
         };
-        if at.0 < self.plan.chaos_ns {
-            self.schedule(at, Event::RestrictClient(strike));
+        if at.0 < world.plan.chaos_ns {
+            world.schedule(at, Event::RestrictClient(strike));
         }
     }
 
+    /// Restricts one client to one node for the convergence phase.
+    pub(crate) fn restrict_one_client(&mut self, world: &mut World) {
+        if !world.plan.has(Fault::OneDoor) || world.plan.far.0 > 0 {
+            return;
+        }
+        let client = self.random.below(world.plan.clients as u64) as usize;
+        let reachable = self.random.below(world.plan.nodes as u64) as usize;
+        if !world.belongs(reachable) {
+            return; // a removed node knows no leader
+        }
+        world.trace.line(world.now, || format!("client {client} reaches node {reachable} alone"));
+        world.restrict_client(client, reachable, true);
+        let restricted = &mut world.clients[client];
+        restricted.budget += 2 * REPLIES_MIN * BATCH_COMMANDS_MAX;
+        let enough = restricted.answered + REPLIES_MIN;
+        self.last = Some(LastRestriction { client, reachable, enough });
+    }
+
+    /// Frees the restricted client if its node turns out to be removed. Only a leader shows that, and
+    /// there may have been none when the node was chosen.
+    pub(crate) fn free_client_of_removed_node(&mut self, world: &mut World) {
+        let last = self.last.filter(|it| !world.belongs(it.reachable));
+        if let Some(LastRestriction { client, reachable, .. }) = last {
+            world.restrict_client(client, reachable, false);
+            self.last = None;
+        }
+    }
+
+    /// Whether the restricted client, if there is one, has had enough replies.
+    pub(crate) fn restricted_client_is_served(&self, world: &World) -> bool {
+        assert!(matches!(world.phase, Phase::Whole { .. }), "there is none before");
+        self.last.is_none_or(|it| world.clients[it.client].answered >= it.enough)
+    }
+}
+
+impl World {
     /// Lets a client reach no node but `reachable`, or lifts the restriction if `cut` is false.
     pub(crate) fn restrict_client(&mut self, client: usize, reachable: usize, cut: bool) {
         for node in (0..self.plan.nodes).filter(|&node| node != reachable) {
             self.paths.cut_client(client, node, cut);
         }
-    }
-
-    /// Restricts one client to one node for the convergence phase.
-    pub(crate) fn restrict_one_client(&mut self) {
-        if !self.plan.has(Fault::OneDoor) || self.plan.far.0 > 0 {
-            return;
-        }
-        let client = self.faults.restrictions.random.below(self.plan.clients as u64) as usize;
-        let reachable = self.faults.restrictions.random.below(self.plan.nodes as u64) as usize;
-        if !self.belongs(reachable) {
-            return; // a removed node knows no leader
-        }
-        self.trace.line(self.now, || format!("client {client} reaches node {reachable} alone"));
-        self.restrict_client(client, reachable, true);
-        let restricted = &mut self.clients[client];
-        restricted.budget += 2 * REPLIES_MIN * BATCH_COMMANDS_MAX;
-        let enough = restricted.answered + REPLIES_MIN;
-        self.faults.restrictions.last = Some(LastRestriction { client, reachable, enough });
-    }
-
-    /// Frees the restricted client if its node turns out to be removed. Only a leader shows that, and
-    /// there may have been none when the node was chosen.
-    pub(crate) fn free_client_of_removed_node(&mut self) {
-        let last = self.faults.restrictions.last.filter(|it| !self.belongs(it.reachable));
-        if let Some(LastRestriction { client, reachable, .. }) = last {
-            self.restrict_client(client, reachable, false);
-            self.faults.restrictions.last = None;
-        }
-    }
-
-    /// Whether the restricted client, if there is one, has had enough replies.
-    pub(crate) fn restricted_client_is_served(&self) -> bool {
-        assert!(matches!(self.phase, Phase::Whole { .. }), "there is none before");
-        self.faults.restrictions.last.is_none_or(|it| self.clients[it.client].answered >= it.enough)
     }
 }
 

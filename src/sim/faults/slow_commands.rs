@@ -10,7 +10,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::nemesis::Phase;
 use crate::features::Feature;
 use crate::host::machine::Part;
-use crate::workload::load::CLIENTS_MAX;
+use crate::workload::load::{CLIENTS_MAX, STATED_COST_SHIFT};
 use crate::workload::requests::Question;
 use crate::world::World;
 use crate::world::plan::Plan;
@@ -22,6 +22,7 @@ use quorate_replica::clients::queries::{Asked, Ran};
 thread_local! {
     static ACTIVE: Cell<Option<SlowCommands>> = const { Cell::new(None) };
     static COST_NS: Cell<[u64; CLIENTS_MAX]> = const { Cell::new([0; CLIENTS_MAX]) };
+    static STATES_COSTS: Cell<bool> = const { Cell::new(false) };
     static SLOW_QUERY: Cell<Option<QueryId>> = const { Cell::new(None) };
     static QUERY_NS: Cell<u64> = const { Cell::new(0) };
     static SPENT_NS: Cell<u64> = const { Cell::new(0) };
@@ -56,7 +57,8 @@ impl SlowCommands {
 /// Takes the time of the command with this number.
 pub(crate) fn spend(number: u64) {
     let cost_ns = COST_NS.get().get((number >> 32) as usize).copied();
-    SPENT_NS.set(SPENT_NS.get() + cost_ns.unwrap_or(0));
+    let stated_ns = STATES_COSTS.get().then(|| (number >> STATED_COST_SHIFT) * Nanos::MICROSECOND);
+    SPENT_NS.set(SPENT_NS.get() + stated_ns.or(cost_ns).unwrap_or(0));
     if let Some(slow) = ACTIVE.get().filter(|slow| number.is_multiple_of(slow.every)) {
         SPENT_NS.set(SPENT_NS.get() + slow.ns);
     }
@@ -85,8 +87,10 @@ impl World {
         QUERY_NS.set(0);
         let load = self.plan.load;
         COST_NS.set(load.cost_ns);
+        STATES_COSTS.set(load.states_costs);
+        let has_costs = load.states_costs || load.cost_ns != [0; CLIENTS_MAX];
         let process = self.process(node);
-        if !process.is_timed && (slow.is_some() || load.cost_ns != [0; CLIENTS_MAX]) {
+        if !process.is_timed && (slow.is_some() || has_costs) {
             process.is_timed = true;
             process.core.time_batches(|| Nanos(SPENT_NS.get()), load.times_each_entry);
         }
@@ -126,4 +130,5 @@ pub(crate) fn query_ns() -> u64 {
 pub(crate) fn stop_clock() {
     ACTIVE.set(None);
     COST_NS.set([0; CLIENTS_MAX]);
+    STATES_COSTS.set(false);
 }

@@ -16,6 +16,8 @@ use quorate_base::types::Nanos;
 
 /// The mean number of claims in a run, apart from those that follow another at once.
 const CLAIMS: u64 = 10;
+/// The most round trips in which a lagging standby resends its commands.
+const LAG_ROUND_TRIPS: usize = 96;
 
 pub(crate) struct Takeovers {
     random: Prng,
@@ -32,74 +34,84 @@ impl Plan {
     pub(crate) fn compares_all_commands(&self) -> bool {
         !self.upgrade || self.older_level(0) >= LEVEL_5
     }
+
+    /// How many commands a standby's copy may lag behind its client, in a run in which it does. With
+    /// deep pipelines that is more than a session has digests.
+    pub(crate) fn standby_lag(&self) -> Option<usize> {
+        let lags = self.uses(Feature::Takeovers)
+            && self.compares_all_commands()
+            && self.chance("lagging-standbys", 40);
+        lags.then(|| LAG_ROUND_TRIPS * self.in_flight.min(12))
+    }
 }
 
-impl World {
-    pub(crate) fn draw_takeover(&mut self) {
-        if self.plan.uses(Feature::Takeovers) {
-            let at = self
-                .now
-                .plus(self.faults.takeovers.random.below(2 * self.plan.chaos_ns / CLAIMS) + 1);
-            self.schedule(at, Event::Takeover(None));
+impl Takeovers {
+    pub(crate) fn draw_takeover(&mut self, world: &mut World) {
+        if world.plan.uses(Feature::Takeovers) {
+            let at = world.now.plus(self.random.below(2 * world.plan.chaos_ns / CLAIMS) + 1);
+            world.schedule(at, Event::Takeover(None));
         }
-    }
-
-    /// Below level 5, nothing fences a client or compares its commands.
-    pub(super) fn has_fencing(&self) -> bool {
-        !self.plan.upgrade || self.machines.iter().all(|machine| machine.files.0.has_level(LEVEL_5))
     }
 
     /// Lets a client claim the session of `owner`, or of a random client.
-    pub(crate) fn claim_session(&mut self, owner: Option<usize>) {
-        if self.phase != Phase::Chaos {
+    pub(crate) fn claim_session(&mut self, world: &mut World, owner: Option<usize>) {
+        if world.phase != Phase::Chaos {
             return;
         }
         if owner.is_none() {
-            self.draw_takeover();
+            self.draw_takeover(world);
         }
-        if !self.has_fencing() {
+        if !world.has_fencing() {
             return;
         }
-        let random = &mut self.faults.takeovers.random;
+        let random = &mut self.random;
         let [other, mut claimer] =
-            [(); 2].map(|()| random.below(self.clients.len() as u64) as usize);
+            [(); 2].map(|()| random.below(world.clients.len() as u64) as usize);
         let owner = owner.unwrap_or(other);
-        let kinds = if self.plan.compares_all_commands() { 3 } else { 2 };
+        let kinds = if world.plan.compares_all_commands() { 3 } else { 2 };
         let how = [Claim::TakeOver, Claim::Resend, Claim::Careless][random.below(kinds) as usize];
         // The session that the claimer abandons stays until it times out; leave room for new ones.
-        if !self.may_abandon_session()
-            || self.clients[owner].credential != self.clients[claimer].credential
-            || self.plan.has_gateway(owner) && claimer % 2 == 0
+        if !world.may_abandon_session()
+            || world.clients[owner].credential != world.clients[claimer].credential
+            || world.plan.has_gateway(owner) && claimer % 2 == 0
         {
             claimer = owner;
         }
-        let Some(handover) = self.clients[owner].hand_over(how) else { return };
-        self.trace
-            .line(self.now, || format!("client {claimer}: {how:?} of client {owner}'s session"));
-        self.clients[claimer].claim(&self.plan, handover);
-        self.wake_client(claimer, self.now);
-        self.disturb_claim(owner, claimer);
+        let Some(handover) = world.clients[owner].hand_over(how) else { return };
+        world
+            .trace
+            .line(world.now, || format!("client {claimer}: {how:?} of client {owner}'s session"));
+        world.clients[claimer].claim(&world.plan, handover);
+        world.wake_client(claimer, world.now);
+        self.disturb_claim(world, owner, claimer);
     }
 
     /// Schedules a fault at some step of the claim that has just begun.
-    fn disturb_claim(&mut self, owner: usize, claimer: usize) {
-        let random = &mut self.faults.takeovers.random;
-        let steps_ns = 6 * (self.plan.delay_ns.0 + self.plan.delay_ns.1) + self.plan.sync_ns;
-        let soon = self.now.plus(random.below(steps_ns));
-        let lasts_ns = random.below(Nanos::SECOND / self.plan.pace) + 1;
+    fn disturb_claim(&mut self, world: &mut World, owner: usize, claimer: usize) {
+        let random = &mut self.random;
+        let steps_ns = 6 * (world.plan.delay_ns.0 + world.plan.delay_ns.1) + world.plan.sync_ns;
+        let soon = world.now.plus(random.below(steps_ns));
+        let lasts_ns = random.below(Nanos::SECOND / world.plan.pace) + 1;
         let strike =
             |fault, aimed, node, sides| Strike { fault, aimed, node, other: 0, sides, lasts_ns };
         let (pauses, fault) = (owner != claimer && random.below(3) == 0, random.below(6));
         if pauses {
-            self.pause_client(&strike(Fault::Nap, false, 0, owner as u64));
+            world.pause_client(&strike(Fault::Nap, false, 0, owner as u64));
         }
         match fault {
-            0 | 1 if self.plan.has(Fault::Crash) => {
-                self.schedule(soon, Event::Strike(strike(Fault::Crash, true, 0, 0)));
+            0 | 1 if world.plan.has(Fault::Crash) => {
+                world.schedule(soon, Event::Strike(strike(Fault::Crash, true, 0, 0)));
             }
-            2 => self.schedule(soon, Event::Takeover(Some(claimer))),
-            3 => self.schedule(soon, Event::Takeover(Some(owner))),
+            2 => world.schedule(soon, Event::Takeover(Some(claimer))),
+            3 => world.schedule(soon, Event::Takeover(Some(owner))),
             _ => {}
         }
+    }
+}
+
+impl World {
+    /// Below level 5, nothing fences a client or compares its commands.
+    pub(super) fn has_fencing(&self) -> bool {
+        !self.plan.upgrade || self.machines.iter().all(|machine| machine.files.0.has_level(LEVEL_5))
     }
 }

@@ -68,7 +68,7 @@ const EXCLUSIONS: &[Exclusion] = &[
     Exclusion {
         these: &[MemberChanges, Sites],
         features: &[OldRelease],
-        faults: &[Fault::PowerLoss, Fault::Blackout, Fault::Wipe, Fault::Rot, Fault::OtherFounding],
+        faults: &[Fault::Wipe, Fault::Rot, Fault::OtherFounding],
         reason: "how many nodes may lose their state depends on a member list that is changing",
     },
     Exclusion {

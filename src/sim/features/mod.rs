@@ -134,7 +134,7 @@ features! {
     LargeAnswers = row("large-answers", 14).set_up(Plan::set_up_large_answers),
     /// The event handler takes time, and there is room for few events and timers.
     SlowHandler = row("slow-handler", 18).needs(&[Effects]).set_up(Plan::set_up_slow_handler),
-    /// The session table has hardly more places than there are clients.
+    /// The session table has hardly more places than there are clients, and each identity may have one or two.
     FewSessions = row("few-sessions", 15).set_up(Plan::set_up_few_sessions),
     /// The sockets' buffers are small, and clients fill their own queues.
     SmallBuffers = row("small-buffers", 20).set_up(Plan::set_up_small_buffers),
@@ -195,6 +195,8 @@ features! {
     NarrowLink = row("narrow-link", 12).nodes(2, 7),
     /// The operator asks for snapshots, and the nodes keep a history of superseded ones.
     SnapshotRequests = row("snapshot-requests", 50).variant_of(&[Retention]),
+    /// Other files leave the disks little more than the log's reserve, and the operator asks for snapshots.
+    TightDisks = row("tight-disks", 60).variant_of(&[Retention]),
     /// The operator takes backups, and restores one to a point on a spare host.
     Backups = row("backups", 15),
     /// The operator renames the sites, and moves a member to a new site and back.

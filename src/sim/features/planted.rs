@@ -32,6 +32,7 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         // These need many elections.
         M::CountOldVotes | M::AcknowledgeUnmatched | M::ReservedVoteTwice => &[Short],
         M::AnyTag | M::TakeReplays => &[Keys],
+        M::ReportChangeUncommitted => &[MemberChanges],
         M::TrustCrashHint => &[CrashHints],
         M::FireCancelled | M::FireTwice | M::FireEarly | M::ForgetTimers | M::CursorAhead => {
             &[Effects]
@@ -41,6 +42,7 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         }
         M::TrimUncovered | M::RecycleUnsynced => &[Retention],
         M::SkipOutput | M::RepeatOutput | M::PublishRolledBack => &[Publishing],
+        M::PublishFailedTimer => &[Publishing, Effects],
         M::OverlookOutputHole => &[Publishing, Retention],
         M::MarkWholeRun | M::RollBackRunOutput => &[Publishing, Bursts],
         M::RepeatRunPrefix | M::HashAfterRun => &[Bursts],
@@ -63,18 +65,22 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         }
         M::NameWithoutFence => &[Takeovers, Names],
         M::KeepRevokedSessions => &[Revocations],
+        M::OverlookOpeningSessions => &[FewSessions, Revocations, Deaths],
         M::FailBackUnasked => &[Priorities],
         M::NeverFailBack => &[Failback],
         M::StayOnBadDisk => &[BadDisks],
+        M::KeepFailedWork | M::TakeLogReserve => &[Retention, LargeSnapshots, TightDisks],
         M::KeepSilentTieBreaker => &[TieBreakers],
         M::TakeOverUnsynced => &[Sites, SiteTakeOver],
         M::RotateUnheard => &[KeyRotation],
         M::IgnoreSuspension => &[HeldNames],
         M::ServeSmallPieces => &[NarrowLink],
         M::ExpireResent => &[Deadlines],
-        M::ResumeUnchecked | M::TrimUnstoredLog | M::ServeStale | M::ServeUnsettledRights => {
-            &[Streams]
-        }
+        M::ResumeUnchecked
+        | M::TrimUnstoredLog
+        | M::ServeStale
+        | M::ServeUnsettledRights
+        | M::KeepMessageParts => &[Streams],
         M::OutliveSuccessor
         | M::ForgetSuccessor
         | M::KeepSecondBootstrap

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Acquire;
 
 use super::machine::GROUP;
+use super::serving::Wanted;
 use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::world::wire::Endpoint;
@@ -129,18 +130,15 @@ impl World {
                     self.handle_catch_up_input(node, CatchUpInput::Asked { asker: peer, question });
                 }
                 CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
-                    let source = Source::of(self.process(node).shared.words());
-                    let answer = self.serve(node, source, &range);
-                    self.send_catch_up(node, peer, &CatchUpMessage::Answer(answer));
+                    self.process(node).serving.queue(peer, Wanted::Range(range));
                 }
                 CatchUpMessage::Request(CatchUpRequest::Snapshot(request)) => {
-                    let answer = self.serve_snapshot(node, &request);
-                    self.send_catch_up(node, peer, &CatchUpMessage::Answer(answer));
+                    self.process(node).serving.queue(peer, Wanted::Snapshot(request));
                 }
                 CatchUpMessage::Answer(CatchUpAnswer::Part { number, piece })
                     if !self.process(node).repairs.has_asked(number) =>
                 {
-                    self.take_snapshot(node, number, &piece);
+                    self.take_snapshot(node, number, &piece)?;
                 }
                 CatchUpMessage::Answer(mut answer) => {
                     if let CatchUpAnswer::Match(answer) = &mut answer {
@@ -149,10 +147,13 @@ impl World {
                     self.handle_catch_up_input(node, CatchUpInput::Answered { from: peer, answer });
                 }
                 CatchUpMessage::Order { number, text } => {
-                    self.receive_key_order(node, peer, number, &text)?;
+                    self.operator.keys.lend().receive_key_order(self, node, peer, number, &text)?;
                 }
                 CatchUpMessage::Said { number, text } => {
-                    self.receive_key_answer(node, peer, number, &text)?;
+                    self.operator
+                        .keys
+                        .lend()
+                        .receive_key_answer(self, node, peer, number, &text)?;
                 }
                 CatchUpMessage::Arriving => {
                     self.handle_catch_up_input(node, CatchUpInput::Arriving(peer));
@@ -162,6 +163,7 @@ impl World {
                 }
             }
         }
+        self.serve_queued(node);
         Ok(())
     }
 
@@ -261,13 +263,12 @@ impl World {
             self.break_connection(from, to, end);
         }
         for delivery in deliveries.into_iter().flatten() {
-            let at = self.now.plus(delivery.after_ns);
-            let at = self.paths.narrow.queue_frame(at, (from, to), bytes.len());
-            for before_ns in self.paths.narrow.parts_of(to, bytes.len()) {
-                let message = CatchUpMessage::Arriving;
-                self.schedule(Nanos(at.0 - before_ns), Event::CatchUp { from, to, message });
+            let at = self.paths.order_frame(&self.plan, from, to, self.now.plus(delivery.after_ns));
+            let passage = self.paths.narrow.queue_frame(at, (from, to), bytes.len());
+            for at in passage.parts() {
+                self.schedule(at, Event::CatchUp { from, to, message: CatchUpMessage::Arriving });
             }
-            self.schedule(at, Event::Frame { from, to, end, bytes: Rc::clone(&bytes) });
+            self.schedule(passage.end, Event::Frame { from, to, end, bytes: Rc::clone(&bytes) });
         }
     }
 }

@@ -7,12 +7,16 @@ use std::rc::Rc;
 
 use zerocopy::IntoBytes;
 
+use super::addresses;
 use super::catch_up::CatchUpMessage;
 use super::machine::{GROUP, Part, Process, Stopping};
 use super::steps::SUPERVISOR_NS;
+use crate::campaigns::closing::GroupEnd;
 use crate::check::Violation;
+use crate::faults::locations;
 use crate::faults::nemesis::Phase;
 use crate::features::Feature;
+use crate::operator::settings;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
 use quorate_base::frame::members::ListedMember;
@@ -34,13 +38,6 @@ impl Process {
     /// Passes an input to the controller, at the time of the current cycle.
     pub(crate) fn handle(&mut self, input: Input<'_>) {
         self.controller.handle(self.cycle_at, input);
-    }
-
-    /// Tells the controller the addresses in use, which differ from the log's after `readdress`.
-    pub(crate) fn update_addresses(&mut self) {
-        let list = self.controller.members().addressed();
-        self.handle(Input::Addresses(&list));
-        self.resolver.forget_list();
     }
 
     /// Passes on the member lists that the core has sent.
@@ -84,7 +81,7 @@ impl World {
         if self.process(node).stopping != Stopping::No {
             return self.step_stopping(node);
         }
-        self.see_locations(node, local)?;
+        locations::see_locations(self, node, local)?;
         let now = self.now;
         let process = self.process(node);
         // After a delay, the cycle continues with the stale sample and its time.
@@ -93,7 +90,7 @@ impl World {
         process.cycle_at = local;
         let handing = process.controller.election().handing();
         process.receive_lists();
-        self.resolve_names(node)?;
+        addresses::follow(self, node)?;
         let process = self.process(node);
         process.handle(Input::Sample(sample));
         process.handle(Input::WallTime(process.clock_guard.time(now)));
@@ -108,7 +105,7 @@ impl World {
         }
         self.check_clock(node);
         self.receive_notifications(node, local)?;
-        self.resolve_names(node)?;
+        addresses::follow(self, node)?;
         self.checks.truncations_are_saved(node, &self.machines[node].disk)?;
         self.receive_catch_up(node)?;
         self.drive_repairs(node);
@@ -119,9 +116,9 @@ impl World {
         let limit = process.backlog_limit();
         process.handle(Input::Backlog(limit));
         self.operate(node, local)?;
-        self.tick_controller(node, local, sample)?;
-        self.check_own_transfer(node, handing)?;
-        self.drive_location_ownership(node, local)?;
+        self.faults.hints.lend().tick_controller(self, node, local, sample)?;
+        self.operator.settings.lend().check_own_transfer(self, node, handing)?;
+        self.faults.locations.lend().drive_location_ownership(self, node, local)?;
         if self.carry_out(node)? {
             let process = self.process(node);
             let deadline = process.controller.deadline().min(process.masters.deadline());
@@ -134,14 +131,14 @@ impl World {
     /// The operator's requests that depend on the state of this node.
     fn operate(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         self.upgrade_service(node)?;
-        self.raise_limits(node)?;
+        self.rising_limits.lend().raise_limits(self, node)?;
         self.replace_old_release(node);
         self.finalize_upgrade(node);
         self.agree_on_designated_primary(node, local);
         self.count_member_change(node);
         self.switch_sites(node, local);
-        self.manage_identities(node);
-        self.manage_names(node);
+        self.faults.credentials.lend().manage_identities(self, node);
+        self.faults.names.lend().manage_names(self, node);
         self.do_duties(node)
     }
 
@@ -208,13 +205,15 @@ impl World {
             process.update_addresses();
             self.coverage.hit("moved-leader-followed", 1);
         }
-        let admission = process.controller.receive(local, address, &datagram);
+        let addresses = &mut process.address_book.addresses;
+        let admission =
+            addresses.receive(local, address, &datagram, &mut process.controller).admission;
         let (Admission::Admitted, Datagram::Election(envelope, _)) = (admission, datagram) else {
             self.trace.line(self.now, || format!("node {node}: {admission:?}: from node {from}"));
             return Ok(());
         };
         self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
-        self.faults.hints.heard(node, from, local);
+        self.faults.hints.lend().heard(node, from, local);
         if let Message::StateHash { sequence, hash } = envelope.message {
             self.checks.hash_received(node, from, sequence, hash);
         }
@@ -244,11 +243,13 @@ impl World {
         while let Some(notification) = mail(&self.process(node).control_link.from_core) {
             self.check_notification(node, &notification)?;
             if let CoreToControl::Opened(leadership) = notification {
-                self.lead_locations(node, local, leadership)?;
+                locations::lead_locations(self, node, local, leadership)?;
             }
             let process = self.process(node);
             process.receive_lists();
             process.handle(Input::Core(notification));
+            let process = self.machines[node].process.as_ref().expect("it runs");
+            self.checks.change_answered(node, process.controller.members())?;
         }
         Ok(())
     }
@@ -270,9 +271,12 @@ impl World {
                 self.checks.ended_at_fence(node, leadership, recency.tail.0)?;
             }
             CoreToControl::Event(CoreEvent::KeepsLog { position, .. }) => {
-                if let Some(lost) = &mut self.lost {
-                    lost.keeps(node, position);
+                if let Some(lost) = &self.lost {
+                    lost.lend().keeps(node, position);
                 }
+            }
+            CoreToControl::Event(CoreEvent::BadFrame { position }) => {
+                self.checks.bad_frame_reported(node, position)?;
             }
             CoreToControl::Event(CoreEvent::DiskFailed) => {
                 self.coverage.hit("disk-failed", 1);
@@ -284,7 +288,9 @@ impl World {
             CoreToControl::ServiceVersion { entry, .. } => {
                 self.coverage.hit("version-raised", u64::from(entry.0 > 1));
             }
-            CoreToControl::LimitRaised { id, to, entry } => self.limit_raised(node, id, to, entry),
+            CoreToControl::LimitRaised { id, to, entry } => {
+                self.rising_limits.lend().limit_raised(self, node, id, to, entry);
+            }
             CoreToControl::ApplyStopped(why) => return Err(Violation::service_stopped(node, why)),
             CoreToControl::Event(CoreEvent::RangeGone { .. }) => self.coverage.hit("range-gone", 1),
             CoreToControl::Event(CoreEvent::OutOfSegments { .. }) => {
@@ -334,9 +340,11 @@ impl World {
                         && self.plan.guest.is_none()
                     {
                         self.checks.halt_has_cause(node, event)?;
-                        self.see_setting(node, event)?;
+                        settings::see_setting(self, node, event)?;
                     }
-                    self.see_discard_report(&report);
+                    self.operator.discards.lend().see_discard_report(self, &report);
+                    let process = self.machines[node].process.as_ref().expect("it runs");
+                    self.checks.reported(node, &report, process.controller.members())?;
                     self.count_report(node, &report);
                 }
                 Output::Stop(Stop::Halt | Stop::CannotApply) => {
@@ -344,7 +352,7 @@ impl World {
                     return Ok(false);
                 }
                 Output::Stop(Stop::Cluster(position, sequence)) => {
-                    self.stop_with_cluster(node, (position, sequence));
+                    GroupEnd::of(self).stop_with_cluster(self, node, (position, sequence));
                 }
                 Output::Stop(Stop::Restart(reason)) => {
                     self.process(node).restart = Some(reason);
@@ -399,9 +407,11 @@ impl World {
         let ends = (Endpoint::Node(node), Endpoint::Node(to));
         let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);
         for delivery in deliveries.into_iter().flatten() {
+            let passed = self.paths.narrow.pass_control(self.now, ends, bytes.len());
+            let Some(link_ns) = passed else { continue };
             let changed = delivery.corrupt && self.plan.uses(Feature::Keys);
             let bytes = if changed { self.changed(bytes, 0) } else { Rc::clone(bytes) };
-            self.schedule(self.now.plus(delivery.after_ns), Event::Control { to, bytes });
+            self.schedule(self.now.plus(link_ns + delivery.after_ns), Event::Control { to, bytes });
         }
     }
 
@@ -481,7 +491,7 @@ impl World {
             Record::HardState(_) => unreachable!("its write takes time"),
             Record::FeatureLevel(level) => files.0.mark_level(level),
             Record::Wait(wait) => files.0.store_wait(wait),
-            Record::DiscardReported => self.forget_discard(node)?,
+            Record::DiscardReported => self.operator.discards.lend().forget_discard(self, node)?,
             Record::Finalizing => self.store_finalizing_marker(node)?,
             Record::PauseConfirmed(since) => return Ok(files.confirm_pause(since).is_ok()),
             Record::Resolution { resolution, is_new_skip, ends_pause } => {
@@ -525,8 +535,8 @@ impl World {
                 why: CatchUpFailure::OtherGeneration,
                 ..
             }) => {
-                return match &mut self.lost {
-                    Some(lost) => lost.is_cut_off(node),
+                return match &self.lost {
+                    Some(lost) => lost.lend().is_cut_off(node),
                     None => self.machines[node].stranded = self.plan.solo,
                 };
             }

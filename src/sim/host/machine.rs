@@ -8,11 +8,13 @@ use std::sync::{Arc, Mutex};
 
 use crossbeam_channel::Sender;
 
+use super::addresses::AddressBook;
 use super::catch_up::CatchUpMessage;
 use super::clock::Clock;
 use super::markers::Markers;
 use super::output::SimOutput;
 use super::retention::Worker;
+use super::serving::Serving;
 use super::startup_repair::Repairing;
 use crate::campaigns::finalize::Finalizing;
 use crate::campaigns::skipping::Poison;
@@ -20,7 +22,6 @@ use crate::check::slow_reports::SlowReports;
 use crate::faults::identities::identity_link;
 use crate::faults::members::configured;
 use crate::features::Feature;
-use crate::operator::dns::Resolver;
 use crate::operator::fix_sessions::FixCopy;
 use crate::operator::keys::RotationHandler;
 use crate::operator::tie_breakers::REBOOT_NS;
@@ -30,6 +31,7 @@ use crate::workload::service::SimService;
 use crate::world::keyed::{Witness, guard};
 use crate::world::plan::Plan;
 use crate::world::wire::{Endpoint, SharedPort, SimNetwork};
+use quorate_assembly::addresses::Addresses;
 use quorate_assembly::parts::{Connections, Parts, RecoveredLog, ReplayedState};
 use quorate_assembly::replay::{OutputSetup, Recovery, RecoveryStart, Replay, recover, replay};
 use quorate_assembly::settings::{NodeMember, NodeSettings, Seeds};
@@ -46,6 +48,7 @@ use quorate_base::link::{
     ControlLink, CoreWakers, DurabilityLevel, EventReceiver, HardState, NoWake, Shared,
     SharedWords, Wake, outlet,
 };
+use quorate_base::quotas::SessionQuotas;
 use quorate_base::types::{
     Applied, Commit, CutEpoch, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId,
     Position, Timestamp,
@@ -90,7 +93,7 @@ use quorate_transport::auth::authenticator::Authenticator;
 pub(crate) const GROUP: GroupId = GroupId(0x5147_0001);
 /// The smallest pool for client channels that a node may have.
 const CHANNEL_POOL_BYTES: usize = 4 << 20;
-const COMMAND_BYTES_MAX: usize = 8192;
+pub(crate) const COMMAND_BYTES_MAX: usize = 8192;
 /// The scrub interval in runs with and without corruption of running nodes, ns.
 const SCRUB_NS: (u64, u64) = (300 * Nanos::MILLISECOND, 5 * Nanos::SECOND);
 /// The thresholds at which a disk counts as low on space, and as stalled.
@@ -138,7 +141,7 @@ pub(crate) type SimCore = Core<SimNetwork, HeapMemory, SimService>;
 pub(crate) struct Process {
     pub(crate) core: SimCore,
     pub(crate) controller: Controller,
-    pub(crate) resolver: Resolver,
+    pub(super) address_book: AddressBook,
     /// When the control thread's current cycle began, on the node's clock.
     pub(crate) cycle_at: Nanos,
     pub(crate) unapplied: Unapplied<Markers>,
@@ -152,6 +155,7 @@ pub(crate) struct Process {
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
     pub(crate) clock_guard: ClockGuard,
     pub(crate) outgoing: Outgoing<MemoryFile>,
+    pub(crate) serving: Serving,
     /// The name of the last requested member change.
     pub(crate) change: Option<&'static str>,
     /// The control thread's copy of the locations.
@@ -323,6 +327,8 @@ pub(crate) struct Machine {
     pub(crate) always_follower: bool,
     /// Processes start with the variable of the start-up overwrite set.
     pub(crate) wants_overwrite: bool,
+    /// `quorate readdress` has run, and the log does not have the new addresses yet.
+    pub(crate) has_readdress_marker: bool,
     /// The node has an older release than the log needs, until about this time.
     pub(crate) old_release_until: Option<Nanos>,
     pub(crate) finalizing: Finalizing,
@@ -377,6 +383,7 @@ impl Machine {
             always_follower: plan.starts_as_always_follower(node)
                 || plan.is_scripted_tie_breaker(node),
             wants_overwrite: false,
+            has_readdress_marker: false,
             old_release_until: None,
             finalizing: Finalizing::default(),
             release_level: plan.first_release_level(),
@@ -552,6 +559,13 @@ impl Machine {
             Err(ReplayFailure::Log(ReadFailure { cause: Cause::Gone(lowest), .. })) => {
                 return Err(RecoveryError::NoStart { name: segment_name(lowest), lowest });
             }
+            // The same, but a fault has emptied the first segment instead of removing it.
+            Err(ReplayFailure::Log(ReadFailure { position, cause: Cause::Frame(_) }))
+                if self.has_emptied_segment(position) =>
+            {
+                let lowest = position.segment_base(self.segment_bytes).plus(self.segment_bytes);
+                return Err(RecoveryError::NoStart { name: segment_name(lowest), lowest });
+            }
             Err(ReplayFailure::Log(error)) => {
                 let why = stop_in(&error);
                 let why = why.unwrap_or_else(|| panic!("recovery read the same files: {error:?}"));
@@ -578,6 +592,7 @@ impl Machine {
         let interval_ns = if plan.rots() { SCRUB_NS.0 } else { SCRUB_NS.1 };
         let settings = ScrubSettings { group, segment_bytes, interval_ns };
         RepairWorker::new(self.disk.clone(), Arc::clone(shared), settings, now)
+            .reserving(plan.log_reserve())
     }
 
     fn network(&self, plan: &Plan) -> SimNetwork {
@@ -627,7 +642,8 @@ impl Machine {
         let (recorder, checkpoints) =
             self.records(plan).map(|records| Recorder::new(self.disk.clone(), records)).unzip();
         let (names, name_channels) = plan.uses(Feature::NameChanges).then(NameLink::new).unzip();
-        let (rotation, census) = plan.uses(Feature::KeyRotation).then(RotationHandler::new).unzip();
+        let (rotation, census) =
+            plan.uses(Feature::KeyRotation).then(|| RotationHandler::new(plan)).unzip();
         let (identity_changes, identities) = identity_link(plan, names, census).unzip();
         let connections = Connections {
             shared: Arc::clone(&shared),
@@ -653,13 +669,15 @@ impl Machine {
         if is_stateless && plan.nodes == 1 {
             controller.listen_for_leader();
         }
+        let changes = controller.members_mut();
+        let addresses = Addresses::new(&settings.list, self.has_readdress_marker, changes);
         let node_ids = || (0..plan.nodes as u16).map(NodeId);
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
         let mut guard = guard(plan, self.life);
         guard.set_keys((*self.port.borrow().keys()).clone());
         Ok(Process {
             controller,
-            resolver: Resolver::default(),
+            address_book: AddressBook::new(addresses),
             cycle_at: boot_time,
             unapplied,
             identity_changes,
@@ -673,8 +691,9 @@ impl Machine {
             masters: ClusterLocations::default(),
             core,
             clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
-            incoming: Incoming::new(incoming_settings(plan)),
+            incoming: Incoming::new(incoming_settings(plan)).reserving(plan.log_reserve()),
             outgoing: Outgoing::new(incoming_settings(plan)),
+            serving: Serving::new(plan),
             worker: Worker::of(plan, self, &shared, &floor, &skipped),
             skipped,
             change: None,
@@ -734,6 +753,11 @@ impl Machine {
             reboot_ns: REBOOT_NS,
             primary_doublings: self.primary_doublings,
             session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
+            session_quotas: SessionQuotas {
+                each: plan.load.identity_sessions_max,
+                anonymous: plan.load.anonymous_sessions_max,
+                ..SessionQuotas::default()
+            },
             multicast: plan.multicast,
             client_pool_bytes: CHANNEL_POOL_BYTES,
             sync_batch_bytes_max: SyncerSettings::new(GROUP, plan.segment_bytes).batch_bytes_max,

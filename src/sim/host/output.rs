@@ -68,7 +68,7 @@ impl Plan {
             retention: OutputRetention::default(),
             ..usual
         };
-        if self.streams { for_streams } else { usual }
+        if self.streams { self.with_room_for_messages(for_streams) } else { usual }
     }
 }
 

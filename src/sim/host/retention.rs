@@ -1,9 +1,15 @@
 //! Snapshots, log retention and snapshot transfer on simulated nodes.
+//!
+//! # Invariants
+//!
+//! * `snapshot_committed`: a snapshot that is reported as taken reads back.
 
+use core::sync::atomic::Ordering::Acquire;
 use std::sync::{Arc, Mutex};
 
 use super::machine::{GROUP, Machine};
 use crate::campaigns::backlog::SlowReplay;
+use crate::check::Violation;
 use crate::operator::snapshots::SnapshotRequests;
 use crate::workload::ledger::Ledger;
 use crate::workload::service::SimService;
@@ -20,6 +26,8 @@ use quorate_control::output::Restart;
 use quorate_journal::output::OutputFloor;
 use quorate_journal::segment::retention::RetentionLimits;
 use quorate_journal::snapshot::incoming::{IncomingSettings, Piece, adopt, read_piece};
+use quorate_journal::snapshot::verify;
+use quorate_journal::space::{LogReserve, NoRoom, is_full};
 use quorate_journal::storage::memory_disk::MemoryDisk;
 use quorate_replica::retainer::{Retainer, RetainerSettings, RetentionEvent};
 use quorate_replica::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
@@ -36,6 +44,20 @@ pub(crate) struct Worker {
     /// Set on one node in the overload phase. Any other replay takes no time.
     pub(crate) slow: Option<SlowReplay>,
     pub(crate) requests: SnapshotRequests,
+    /// Retention deletes nothing more, as if `retention.member_bytes` had its real size. No seed sets it.
+    pub(crate) keeps_log: bool,
+}
+
+impl Plan {
+    fn retention_limits(&self) -> RetentionLimits {
+        let bytes = self.retention_bytes;
+        RetentionLimits { size_bytes: bytes, age_ns: 0, member_bytes: 2 * bytes }
+    }
+
+    pub(crate) fn log_reserve(&self) -> LogReserve {
+        let reserve = LogReserve::new(self.segment_bytes, 0);
+        reserve.trimmed_to(self.retention_limits()).planting(self.mutants())
+    }
 }
 
 impl Worker {
@@ -62,7 +84,7 @@ impl Worker {
         let settings = RetainerSettings {
             group: GROUP,
             segment_bytes: plan.segment_bytes,
-            limits: RetentionLimits { size_bytes: bytes, age_ns: 0, member_bytes: 2 * bytes },
+            limits: plan.retention_limits(),
             mutants: plan.mutants(),
         };
         let nodes = (0..plan.nodes as u16).map(NodeId);
@@ -77,6 +99,7 @@ impl Worker {
             snapshotter.keep_history(true);
             retainer.history.bytes_max = bytes_max;
         }
+        snapshotter.reserve(plan.log_reserve());
         snapshotter.wait_for(output.clone());
         retainer.wait_for(output.clone());
         Some(Self {
@@ -85,6 +108,7 @@ impl Worker {
             stopped: None,
             has_failed: false,
             slow: None,
+            keeps_log: false,
             requests: SnapshotRequests::default(),
             peer_progress: PeerProgress::new(NodeId(*node as u16), nodes),
         })
@@ -100,8 +124,16 @@ impl Worker {
 
 impl World {
     /// Runs one step of the replay worker.
-    pub(crate) fn step_worker(&mut self, node: usize, local: Nanos) {
-        let Some(worker) = self.process(node).worker.as_mut() else { return };
+    pub(crate) fn step_worker(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
+        let Some(worker) = &self.process(node).worker else { return Ok(()) };
+        let before = worker.snapshotter.is_at_work().then(|| self.machines[node].usage());
+        let disk = self.machines[node].disk.clone();
+        let process = self.process(node);
+        let log_end = Position(process.shared.words().verified.load(Acquire));
+        let _ = process.incoming.review(&disk, local, log_end); // the next review tries again
+        let Some(worker) = process.worker.as_mut() else { return Ok(()) };
+        let mut lacked_space = false;
+        let mut shortage = None;
         let (mut taken, mut left, mut damaged) = (0, 0, 0);
         if worker.slow.as_mut().is_none_or(|slow| slow.is_ready(local)) {
             worker.snapshotter.step(local, &mut |_| Ok(()));
@@ -111,18 +143,35 @@ impl World {
         }
         while let Some(event) = worker.snapshotter.poll_event() {
             taken += u64::from(matches!(event, SnapshotEvent::Taken { .. }));
+            if let SnapshotEvent::Taken { stamp, .. } = &event
+                && let Err(why) = verify(&disk, GROUP, stamp.before.position, &mut |_| Ok(()))
+                && !disk.has_stopped()
+            {
+                let text =
+                    format!("node {node} has taken a snapshot that does not read back: {why}");
+                return Err(Violation::new("snapshot_committed", text));
+            }
             worker.requests.see(&event);
             if let SnapshotEvent::Failed { error, .. } = event {
                 worker.has_failed = true;
+                lacked_space |= is_full(&error);
+                shortage = NoRoom::of(&error);
                 let why = error.get_ref().and_then(|why| why.downcast_ref().copied());
                 worker.stopped = worker.stopped.or(why);
             }
         }
+        // Before retention, which frees space of its own.
+        if let Some(before) = before.filter(|_| lacked_space) {
+            self.machines[node].check_failed_snapshot(&self.plan, before, shortage)?;
+        }
+        let Some(worker) = self.process(node).worker.as_mut() else { return Ok(()) };
         if taken > 0 {
             worker.retainer.check_now();
         }
         let members: Vec<_> = worker.peer_progress.iter().collect();
-        worker.retainer.step(local, Timestamp(local.0), &members, &mut |_| Ok(()));
+        if !worker.keeps_log {
+            worker.retainer.step(local, Timestamp(local.0), &members, &mut |_| Ok(()));
+        }
         while let Some(event) = worker.retainer.poll_event() {
             match event {
                 RetentionEvent::Left { segments, .. } => left += segments,
@@ -135,6 +184,7 @@ impl World {
         }
         self.coverage.hit("snapshot-taken", taken);
         self.coverage.hit("segment-left", left);
+        Ok(())
     }
 
     fn incoming_settings(&self, node: usize) -> IncomingSettings {
@@ -163,15 +213,25 @@ impl World {
     }
 
     /// Stores a received piece of a snapshot.
-    pub(crate) fn take_snapshot(&mut self, node: usize, number: u64, piece: &Piece) {
+    pub(crate) fn take_snapshot(
+        &mut self,
+        node: usize,
+        number: u64,
+        piece: &Piece,
+    ) -> Result<(), Violation> {
         let disk = self.machines[node].disk.clone();
         let what = if piece.position == Position(0) {
             Fetched::Nothing
         } else {
             let taken = self.process(node).incoming.take(&disk, piece);
+            if taken.as_ref().is_err_and(is_full) {
+                self.coverage.hit("transfer-lacked-space", 1);
+                self.machines[node].check_failed_transfer()?;
+            }
             taken.map_or(Fetched::Failed, Fetched::from)
         };
         self.handle_catch_up_input(node, CatchUpInput::Fetched { number, what });
+        Ok(())
     }
 
     pub(crate) fn resume_snapshot(&mut self, node: usize, number: u64) {

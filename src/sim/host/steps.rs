@@ -4,6 +4,7 @@
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use super::machine::{Part, Process, Stopping};
+use crate::campaigns::skipping::Skipping;
 use crate::check::Violation;
 use crate::faults::slow_commands;
 use crate::world::wire::Endpoint;
@@ -42,10 +43,7 @@ impl World {
                 self.step_sync(node);
                 Ok(())
             }
-            Part::Keeper => {
-                self.step_allocator(node);
-                Ok(())
-            }
+            Part::Keeper => self.step_allocator(node),
             Part::Control => self.step_control(node),
         }
     }
@@ -63,7 +61,7 @@ impl World {
         slow_commands::stop_clock();
         // A panic ends the process before anything of this step leaves it.
         if let Some(entry) = process.core.state().service().met_poison()
-            && self.meet_poison(node, entry)?
+            && Skipping::of(self).meet_poison(self, node, entry)?
         {
             return Ok(());
         }
@@ -80,6 +78,7 @@ impl World {
         let deadlines = process.core.deadlines();
         let clock = machine.clock;
         Violation::keyed(machine.port.borrow_mut().witness.wrong())?;
+        machine.port.borrow().hellos.check(node)?;
         self.checks.core_stepped(self.now, node, &process.core, &observed, &process.shared)?;
         let next = process.core.log().frames(observed.applied.0, observed.commit.0).next();
         let is_inside = next.is_some_and(|(_, run, _)| {
@@ -90,7 +89,7 @@ impl World {
         self.coverage.hit("mixed-run", is_mixed.into());
         self.checks.effects(node, self.now, process, &mut self.coverage)?;
         self.follow_output(node)?;
-        self.check_cluster_time(node)?;
+        self.faults.host.lend().check_cluster_time(self, node)?;
         match observed.doing {
             RoleState::Leads { quorum, .. } => {
                 self.coverage.hit("leader", 1);
@@ -104,6 +103,7 @@ impl World {
         }
         self.end_timed_cycle(node, applied);
         self.end_reported_cycle(node);
+        self.checks.sends(Endpoint::Node(node), &self.machines[node].port)?;
         self.transmit(Endpoint::Node(node));
         if control {
             self.wake_soon(node, Part::Control);
@@ -160,19 +160,19 @@ impl World {
         self.now < until
     }
 
-    fn step_allocator(&mut self, node: usize) {
+    fn step_allocator(&mut self, node: usize) -> Result<(), Violation> {
         let local = self.machines[node].clock.local(self.now);
         if self.waits_for_disk(node, Part::Keeper) {
-            return;
+            return Ok(());
         }
         self.step_output(node, local);
-        self.step_worker(node, local);
-        let Some(process) = &mut self.machines[node].process else { return };
+        self.step_worker(node, local)?;
+        let Some(process) = &mut self.machines[node].process else { return Ok(()) };
         let worked = process.allocator.step(local) > 0;
         self.coverage.hit("segment-recycled", core::mem::take(&mut process.allocator.recycled));
         let mail = process.core.has_mail();
         self.step_repair_worker(node, local);
-        let Some(process) = &mut self.machines[node].process else { return };
+        let Some(process) = &mut self.machines[node].process else { return Ok(()) };
         while let Some(event) = process.allocator.poll_event() {
             let blocked = matches!(event, AllocatorEvent::Blocked { .. });
             self.coverage.hit("segments-blocked", u64::from(blocked));
@@ -182,6 +182,7 @@ impl World {
         }
         let sleep = if worked { self.random.below(200_000) + 1 } else { ALLOCATOR_SLEEP_NS };
         self.wake(node, Part::Keeper, self.now.plus(sleep));
+        Ok(())
     }
 
     /// Advances a clean stop: waits for the core's final tail and its sync, then writes the clean mark.
@@ -247,9 +248,9 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: {how}"));
         self.coverage.hit(how, 1);
         if how == "halted"
-            && let Some(end) = &mut self.group_end
+            && let Some(end) = &self.group_end
         {
-            end.halts_one();
+            end.lend().halts_one();
         }
         let alone = self.machines[node].alone.filter(|_| how == ORDERLY);
         self.crash(node);
@@ -260,8 +261,8 @@ impl World {
 
     /// Starts a node's process, unless it is running or must stay down.
     pub(crate) fn start(&mut self, node: usize) -> Result<(), Violation> {
-        let is_down = self.lost.as_ref().is_some_and(|lost| lost.is_down(node))
-            || self.group_end.as_ref().is_some_and(|end| end.has_ended(node))
+        let is_down = self.lost.as_ref().is_some_and(|lost| lost.lend().is_down(node))
+            || self.group_end.as_ref().is_some_and(|end| end.lend().has_ended(node))
             || self.operator.keeps_down(node)
             || self.machines[node].has_command;
         if !self.machines[node].is_down() || is_down {
@@ -270,15 +271,18 @@ impl World {
         let seed = self.random.next_u64();
         let local = self.machines[node].clock.local(self.now);
         self.choose_build(node);
-        self.choose_room(node);
-        self.pause_at_start(node);
-        self.interrupt_opening(node)?;
+        self.rising_limits.lend().choose_room(self, node);
+        if self.skipping.is_some() {
+            Skipping::of(self).pause_at_start(self, node);
+        }
+        self.faults.interruptions.lend().interrupt_opening(self, node)?;
+        self.machines[node].files.0.check_notes(node, seed)?;
         let started = self.machines[node].start(&self.plan, local, seed);
         if let Some(why) = self.machines[node].stopped {
             return Err(Violation::service_stopped(node, why));
         }
         if let Some(entry) = self.machines[node].panicked.take() {
-            return self.meet_poison(node, entry).map(drop);
+            return Skipping::of(self).meet_poison(self, node, entry).map(drop);
         }
         match started {
             Ok(mut started) => {
@@ -302,8 +306,8 @@ impl World {
                 self.coverage.hit("torn-tail", u64::from(started.torn));
                 self.coverage.hit("went-on-alone", u64::from(started.opened.is_some()));
                 self.checks.started(node, &started)?;
-                self.begin_readdressing(node);
-                self.group_end.as_ref().map_or(Ok(()), |end| end.starts(node, &started))?;
+                self.process(node).update_addresses();
+                self.group_end.as_ref().map_or(Ok(()), |end| end.lend().starts(node, &started))?;
                 self.faults.corruption.since[node] = None; // recovery found no corruption
                 self.coverage.hit("lost-segment-noticed", started.rolled_back.into());
                 // What a damaged node has lost counts against the fault budget until it is readmitted.
@@ -387,17 +391,18 @@ impl World {
             self.pace.longest_wait_ns = self.pace.longest_wait_ns.max(waited_ns);
             self.coverage.hit(ended.reported.state().unwrap_or("answered"), 1);
             self.checks.ended(self.now, ended)?;
-            self.faults.credentials.check(self.clients[client].credential, ended)?;
-            if let Some(lost) = &mut self.lost {
-                lost.record_reply(ended);
+            self.faults.credentials.lend().check(self.clients[client].credential, ended)?;
+            if let Some(lost) = &self.lost {
+                lost.lend().record_reply(ended);
             }
-            if let Some(skipping) = &mut self.skipping {
-                skipping.record_reply(ended);
+            if let Some(skipping) = &self.skipping {
+                skipping.lend().record_reply(ended);
             }
-            if let Some(contention) = &mut self.contention {
-                contention.record_reply(self.now, client, ended);
+            if let Some(contention) = &self.contention {
+                contention.lend().record_reply(self.now, client, ended);
             }
         }
+        self.checks.sends(Endpoint::Client(client), &self.clients[client].port)?;
         self.transmit(Endpoint::Client(client));
         let at = self.clients[client].wake_at.max(self.now.plus(10_000));
         self.wake_client(client, at);

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::Chore;
+use super::{Chore, chore};
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
 use crate::host::machine::{GROUP, Machine};
@@ -26,10 +26,15 @@ use quorate_journal::state::node_state::NodeStateStore;
 use quorate_machine::session::State;
 use quorate_replica::ReplayLog;
 
-const CHORES: &[Chore] = &[World::damage_sole_voter];
+const CHORES: &[Chore] = &[chore!(sole_voter.damage_sole_voter)];
+
+#[derive(Default)]
+pub(super) struct SoleVoter {
+    before: Option<Before>,
+}
 
 /// What the node had when it was asked to stop.
-pub(super) struct Before {
+struct Before {
     tail: Predecessor,
     commands: Vec<u64>,
 }
@@ -59,49 +64,49 @@ impl Machine {
     }
 }
 
-impl World {
-    pub(crate) fn begin_damage_of_sole_voter(&mut self) -> Result<(), Violation> {
-        let core = &self.process(0).core;
-        let commands = core.state().service().entries().to_vec();
-        self.operator.sole_voter = Some(Before { tail: core.observe().tail, commands });
-        self.keep_down(0);
-        self.begin_chores(CHORES)
-    }
-
-    fn damage_sole_voter(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        if !self.machines[0].is_down() {
-            return self.keep_waiting(waited_ns > AGREE_NS, "liveness", "the node does not stop");
+impl SoleVoter {
+    fn damage_sole_voter(&mut self, world: &mut World, waited_ns: u64) -> Result<bool, Violation> {
+        if !world.machines[0].is_down() {
+            return world.keep_waiting(waited_ns > AGREE_NS, "liveness", "the node does not stop");
         }
-        self.phase = Phase::Over;
-        let before = self.operator.sole_voter.take().expect("it was asked to stop");
-        let covered = snapshots(&self.machines[0].disk).unwrap_or_default().pop();
-        self.damage_any_segment(0);
-        let machine = &mut self.machines[0];
-        let local = machine.clock.local(self.now);
+        world.phase = Phase::Over;
+        let before = self.before.take().expect("it was asked to stop");
+        let covered = snapshots(&world.machines[0].disk).unwrap_or_default().pop();
+        world.faults.host.lend().damage_any_segment(world, 0);
+        let machine = &mut world.machines[0];
+        let local = machine.clock.local(world.now);
         let mut least = before.tail.sequence;
-        let mut started = machine.start(&self.plan, local, 0);
+        let mut started = machine.start(&world.plan, local, 0);
         if let Err(refusal) = started {
             let first = machine.disk.bytes(&segment_name(Position(0))).unwrap_or_default();
-            let loss = machine.accept_loss(&self.plan);
+            let loss = machine.accept_loss(&world.plan);
             // Without the start of the log or a snapshot, only a backup helps.
             if loss.is_err() && covered.is_none() && first.len() <= SEGMENT_HEADER_BYTES {
                 return Ok(true);
             }
             let loss = loss.map_err(|error| failure(format!("{error}, after: {refusal}")))?;
-            self.trace.line(self.now, || format!("node 0: {loss:?}"));
-            self.coverage.hit("loss-accepted", 1);
+            world.trace.line(world.now, || format!("node 0: {loss:?}"));
+            world.coverage.hit("loss-accepted", 1);
             if Some(loss.end) < covered && loss.truncated {
                 return Err(failure(format!("{loss:?} gives up the snapshot at {covered:?}")));
             }
             least = if loss.truncated { loss.last } else { least };
-            started = machine.start(&self.plan, local, 0);
+            started = machine.start(&world.plan, local, 0);
         }
         let tail = started.map_err(|error| failure(format!("it does not start: {error}")))?.tail;
-        let commands = self.process(0).core.state().service().entries();
+        let commands = world.process(0).core.state().service().entries();
         if tail.sequence < least || commands.iter().zip(&before.commands).any(|(is, was)| is != was)
         {
             return Err(failure(format!("it starts at {tail:?}, and not with entry {least}")));
         }
         Ok(true)
     }
+}
+
+pub(crate) fn begin_damage_of_sole_voter(world: &mut World) -> Result<(), Violation> {
+    let core = &world.process(0).core;
+    let commands = core.state().service().entries().to_vec();
+    world.operator.sole_voter.lend().before = Some(Before { tail: core.observe().tail, commands });
+    world.keep_down(0);
+    world.begin_chores(CHORES)
 }

@@ -6,20 +6,32 @@
 
 use crate::check::Violation;
 use crate::world::World;
+use quorate_base::generations::Discarded;
 use quorate_base::types::NodeId;
 use quorate_control::output::Report;
 
-impl World {
-    pub(crate) fn see_discard_report(&mut self, report: &Report) {
+#[derive(Default)]
+pub(crate) struct Discards {
+    shown: Vec<(NodeId, Discarded)>,
+}
+
+impl Discards {
+    pub(crate) fn see_discard_report(&mut self, world: &mut World, report: &Report) {
         if let Report::MemberDiscarded { node, discarded } = *report {
-            self.coverage.hit("discard-reported", 1);
-            self.operator.shown_discards.push((node, discarded));
+            world.coverage.hit("discard-reported", 1);
+            self.shown.push((node, discarded));
         }
     }
 
-    pub(crate) fn forget_discard(&mut self, node: usize) -> Result<(), Violation> {
-        let Some(discarded) = self.machines[node].files.0.unreported.take() else { return Ok(()) };
-        if self.operator.shown_discards.contains(&(NodeId(node as u16), discarded)) {
+    pub(crate) fn forget_discard(
+        &mut self,
+        world: &mut World,
+        node: usize,
+    ) -> Result<(), Violation> {
+        let Some(discarded) = world.machines[node].files.0.store_unreported(None) else {
+            return Ok(());
+        };
+        if self.shown.contains(&(NodeId(node as u16), discarded)) {
             return Ok(());
         }
         Err(Violation::new("discard_report", format!("node {node} forgets {discarded:?}")))

@@ -45,72 +45,76 @@ impl Machine {
     }
 }
 
-impl World {
-    pub(super) fn spoil_disk(&mut self, node: usize) {
-        if !self.plan.uses(Feature::BadDisks) || self.phase != Phase::Chaos {
+impl BadDisks {
+    pub(super) fn spoil_disk(&mut self, world: &mut World, node: usize) {
+        if !world.plan.uses(Feature::BadDisks) || world.phase != Phase::Chaos {
             return;
         }
-        if let Some((low, _)) = self.operator.disks.low.take_if(|(_, until)| self.now >= *until) {
-            self.machines[low].set_low_on_space(false);
+        if let Some((low, _)) = self.low.take_if(|(_, until)| world.now >= *until) {
+            world.machines[low].set_low_on_space(false);
         }
-        let disks = &self.operator.disks;
-        if self.now < disks.strike_at || disks.low.is_some() || !self.is_open_leader(node) {
+
+        if world.now < self.strike_at || self.low.is_some() || !world.is_open_leader(node) {
             return;
         }
-        let operator = &mut self.operator;
-        let until = self.now.plus(operator.random.below(FAULT_NS_MAX / self.plan.pace));
-        operator.disks.strike_at = operator.next_turn(until, &self.plan, FAULTS);
-        self.trace.line(self.now, || format!("node {node}: a bad disk until {until}"));
+        let operator = &mut world.operator;
+        let until = world.now.plus(operator.random.below(FAULT_NS_MAX / world.plan.pace));
+        self.strike_at = operator.next_turn(until, &world.plan, FAULTS);
+        world.trace.line(world.now, || format!("node {node}: a bad disk until {until}"));
         if operator.random.below(2) == 0 {
-            self.machines[node].disk_stalls_until = until;
+            world.machines[node].disk_stalls_until = until;
         } else {
-            operator.disks.low = Some((node, until));
-            self.machines[node].set_low_on_space(true);
+            self.low = Some((node, until));
+            world.machines[node].set_low_on_space(true);
         }
     }
 
-    pub(super) fn try_bad_disk(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(Trial { leader, stalls }) = self.operator.disks.trial else {
-            self.operator.disks.trial = self.begin_disk_trial();
-            return Ok(self.operator.disks.trial.is_none());
+    pub(super) fn try_bad_disk(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        let Some(Trial { leader, stalls }) = self.trial else {
+            self.trial = begin_disk_trial(world);
+            return Ok(self.trial.is_none());
         };
-        let has_given_way = self.leader() != Some(leader);
+        let has_given_way = world.leader() != Some(leader);
         if !has_given_way && waited_ns < GIVE_WAY_NS {
             // A stall that ended far ahead would outlast the chore, because threads sleep until then.
             if stalls {
-                self.machines[leader].disk_stalls_until = self.now.plus(100 * Nanos::MILLISECOND);
+                world.machines[leader].disk_stalls_until = world.now.plus(100 * Nanos::MILLISECOND);
             }
             return Ok(false);
         }
         // A leader that has given way may have ended.
-        let is_stuck = !has_given_way && (!stalls || self.has_unsynced_entries(leader));
-        self.machines[leader].set_low_on_space(false);
-        self.coverage.hit("bad-disk-left", has_given_way.into());
+        let is_stuck = !has_given_way && (!stalls || has_unsynced_entries(world, leader));
+        world.machines[leader].set_low_on_space(false);
+        world.coverage.hit("bad-disk-left", has_given_way.into());
         let what = format!("node {leader} still leads, and its disk stalls: {stalls}");
-        self.keep_waiting(is_stuck, "bad_disk", &what).map(|_| true)
+        world.keep_waiting(is_stuck, "bad_disk", &what).map(|_| true)
     }
+}
 
-    fn begin_disk_trial(&mut self) -> Option<Trial> {
-        let leader = self.leader().filter(|_| self.plan.uses(Feature::BadDisks))?;
-        let voters = self.voters();
-        let may_lead = |node: usize| voters.may_lead(node) && !self.machines[node].always_follower;
-        (0..self.plan.nodes).find(|node| *node != leader && may_lead(*node))?;
-        let waits = self.process(leader).core.observe().durability.leader == DurabilityLevel::Disk;
-        let stalls = waits && self.operator.random.below(2) == 0;
-        self.trace.line(self.now, || format!("node {leader}: a bad disk, which stalls: {stalls}"));
-        if stalls {
-            self.machines[leader].disk_stalls_until = self.now.plus(100 * Nanos::MILLISECOND);
-            self.allow_commands(5);
-        } else {
-            self.machines[leader].set_low_on_space(true);
-            self.wake_soon(leader, Part::Keeper);
-        }
-        Some(Trial { leader, stalls })
+fn begin_disk_trial(world: &mut World) -> Option<Trial> {
+    let leader = world.leader().filter(|_| world.plan.uses(Feature::BadDisks))?;
+    let voters = world.voters();
+    let may_lead = |node: usize| voters.may_lead(node) && !world.machines[node].always_follower;
+    (0..world.plan.nodes).find(|node| *node != leader && may_lead(*node))?;
+    let waits = world.process(leader).core.observe().durability.leader == DurabilityLevel::Disk;
+    let stalls = waits && world.operator.random.below(2) == 0;
+    world.trace.line(world.now, || format!("node {leader}: a bad disk, which stalls: {stalls}"));
+    if stalls {
+        world.machines[leader].disk_stalls_until = world.now.plus(100 * Nanos::MILLISECOND);
+        world.allow_commands(5);
+    } else {
+        world.machines[leader].set_low_on_space(true);
+        world.wake_soon(leader, Part::Keeper);
     }
+    Some(Trial { leader, stalls })
+}
 
-    /// A stall shows only while a write waits.
-    fn has_unsynced_entries(&mut self, node: usize) -> bool {
-        let words = self.process(node).shared.words();
-        words.durable.load(Acquire) < words.verified.load(Acquire)
-    }
+/// A stall shows only while a write waits.
+fn has_unsynced_entries(world: &mut World, node: usize) -> bool {
+    let words = world.process(node).shared.words();
+    words.durable.load(Acquire) < words.verified.load(Acquire)
 }

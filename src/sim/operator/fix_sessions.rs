@@ -67,47 +67,58 @@ fn shows_kill(process: &Process) -> bool {
     })
 }
 
-impl World {
-    pub(super) fn operate_fix_sessions(&mut self, node: usize) {
-        let Some(copy) = &mut self.process(node).fix else { return };
+#[derive(Default)]
+pub(super) struct FixOperator {
+    turn_at: Nanos,
+}
+
+impl FixOperator {
+    pub(super) fn operate_fix_sessions(&mut self, world: &mut World, node: usize) {
+        let Some(copy) = &mut world.process(node).fix else { return };
         if let Ok(table) = copy.copies.try_recv() {
             copy.adopt(table);
         }
-        if self.phase == Phase::Chaos && self.now >= self.operator.fix_at {
-            self.operator.fix_at = self.operator.next_turn(self.now, &self.plan, OPERATIONS);
-            let random = &mut self.operator.random;
+        if world.phase == Phase::Chaos && world.now >= self.turn_at {
+            self.turn_at = world.operator.next_turn(world.now, &world.plan, OPERATIONS);
+            let random = &mut world.operator.random;
             let action = [Action::Kill, Action::Suspend, Action::Resume][random.below(3) as usize];
             let index = random.below(PARTIES as u64) as usize;
-            self.send_fix_operation(node, index, action, self.now.0);
+            send_fix_operation(world, node, index, action, world.now.0);
         }
     }
 
-    fn send_fix_operation(&mut self, node: usize, index: usize, action: Action, id: u64) {
-        let process = self.process(node);
-        let copy = process.fix.as_ref().expect("the service has FIX sessions");
-        let ticket = Ticket { id, revision: copy.rows[index].revision, next_inbound: 1 };
-        let operation = Operation { party: party(index), action, ticket, by: Who::new(b"ann") };
-        // A full channel drops the operation, as a node that does not lead does.
-        let _ = copy.operations.try_send(operation);
-        let _ = process.control_link.to_core.try_send(ControlToCore::FixOperations);
-        self.wake_soon(node, Part::Core);
-    }
-
-    pub(super) fn kill_fix_session(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        if let Some(leader) = self.leader() {
-            let process = self.process(leader);
+    pub(super) fn kill_fix_session(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        // The last turn that was drawn during the faults may lie beyond this chore's deadline.
+        self.turn_at = self.turn_at.min(world.now.plus(REPEAT_NS));
+        if let Some(leader) = world.leader() {
+            let process = world.process(leader);
             let is_enabled = process.core.state().feature_level() >= LEVEL_5;
             let Some(copy) = process.fix.as_ref().filter(|_| is_enabled) else { return Ok(true) };
-            if copy.rows[0].last.0 != LAST_TICKET && self.now >= self.operator.fix_at {
-                self.operator.fix_at = self.now.plus(REPEAT_NS);
-                self.send_fix_operation(leader, 0, Action::Kill, LAST_TICKET);
+            if copy.rows[0].last.0 != LAST_TICKET && world.now >= self.turn_at {
+                self.turn_at = world.now.plus(REPEAT_NS);
+                send_fix_operation(world, leader, 0, Action::Kill, LAST_TICKET);
             }
-            let mut members = self.machines.iter().filter(|machine| self.belongs(machine.node));
+            let mut members = world.machines.iter().filter(|machine| world.belongs(machine.node));
             if members.all(|machine| machine.process.as_ref().is_some_and(shows_kill)) {
-                self.coverage.hit("fix-killed", 1);
+                world.coverage.hit("fix-killed", 1);
                 return Ok(true);
             }
         }
-        self.keep_waiting(waited_ns > AGREE_NS, "fix_operation", "a member does not show the kill")
+        world.keep_waiting(waited_ns > AGREE_NS, "fix_operation", "a member does not show the kill")
     }
+}
+
+fn send_fix_operation(world: &mut World, node: usize, index: usize, action: Action, id: u64) {
+    let process = world.process(node);
+    let copy = process.fix.as_ref().expect("the service has FIX sessions");
+    let ticket = Ticket { id, revision: copy.rows[index].revision, next_inbound: 1 };
+    let operation = Operation { party: party(index), action, ticket, by: Who::new(b"ann") };
+    // A full channel drops the operation, as a node that does not lead does.
+    let _ = copy.operations.try_send(operation);
+    let _ = process.control_link.to_core.try_send(ControlToCore::FixOperations);
+    world.wake_soon(node, Part::Core);
 }

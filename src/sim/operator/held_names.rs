@@ -33,45 +33,40 @@ struct Keeping {
     credential: u64,
 }
 
-impl World {
-    /// Whether the next change of a credential suspends its names.
-    pub(crate) fn holds_names(&mut self) -> bool {
-        self.plan.uses(Feature::HeldNames) && self.operator.random.below(4) > 0
-    }
-
+impl HeldNames {
     /// It goes on after the faults, because a client with suspended names cannot open a session.
-    pub(super) fn release_names(&mut self, node: usize) {
-        let is_due = self.plan.uses(Feature::HeldNames) && self.now >= self.operator.names.turn_at;
-        if !is_due || !self.is_open_leader(node) {
+    pub(super) fn release_names(&mut self, world: &mut World, node: usize) {
+        let is_due = world.plan.uses(Feature::HeldNames) && world.now >= self.turn_at;
+        if !is_due || !world.is_open_leader(node) {
             return;
         }
-        let operator = &mut self.operator;
-        operator.names.turn_at = self.now.plus(operator.random.below(TURN_NS / self.plan.pace));
-        let channels = self.process(node).names.as_ref().expect("the clients have names");
+        let operator = &mut world.operator;
+        self.turn_at = world.now.plus(operator.random.below(TURN_NS / world.plan.pace));
+        let channels = world.process(node).names.as_ref().expect("the clients have names");
         if let Ok((_, found)) = channels.results.try_recv() {
-            found.rows.iter().flatten().for_each(|row| self.decide_on_name(node, row));
+            found.rows.iter().flatten().for_each(|row| self.decide_on_name(world, node, row));
         }
-        if matches!(self.phase, Phase::Quorum { .. }) {
+        if matches!(world.phase, Phase::Quorum { .. }) {
             // A client that was refused or replaced has lost its commands, and must still get an answer.
-            for (client, before) in self.clients.iter_mut().zip(&self.nemesis.answered_before) {
+            for (client, before) in world.clients.iter_mut().zip(&world.nemesis.answered_before) {
                 if client.answered == *before {
                     client.allow(1);
                 }
             }
         }
-        let query = self.next_name_query();
-        let channels = self.process(node).names.as_ref().expect("the clients have names");
+        let query = self.next_name_query(world);
+        let channels = world.process(node).names.as_ref().expect("the clients have names");
         // The operator repeats whatever the leader drops.
         let _ = channels.queries.try_send((0, query));
-        let _ = self.process(node).control_link.to_core.try_send(ControlToCore::Identities);
-        self.wake_soon(node, Part::Core);
+        let _ = world.process(node).control_link.to_core.try_send(ControlToCore::Identities);
+        world.wake_soon(node, Part::Core);
     }
 
-    fn next_name_query(&mut self) -> NameQuery {
-        let random = &mut self.operator.random;
-        let identity = name(&self.plan, random.below(self.plan.clients as u64) as usize);
-        let filter = match (self.operator.names.keeping, random.below(4)) {
-            (Some(keeping), 0) => return NameQuery::Nonce(self.nonce_of(keeping)),
+    fn next_name_query(&mut self, world: &mut World) -> NameQuery {
+        let random = &mut world.operator.random;
+        let identity = name(&world.plan, random.below(world.plan.clients as u64) as usize);
+        let filter = match (self.keeping, random.below(4)) {
+            (Some(keeping), 0) => return NameQuery::Nonce(nonce_of(world, keeping)),
             (Some(keeping), 1) => {
                 let mut ids = [0; PAGE];
                 ids[0] = keeping.row;
@@ -83,43 +78,48 @@ impl World {
         NameQuery::List { below: usize::MAX, filter }
     }
 
-    fn nonce_of(&self, Keeping { row, client, credential }: Keeping) -> u64 {
-        name_nonce(&(KEPT | row).to_string(), Some(&prover(&self.plan, client, credential)))
-    }
-
-    fn decide_on_name(&mut self, node: usize, row: &NameRow) {
+    fn decide_on_name(&mut self, world: &mut World, node: usize, row: &NameRow) {
         let Some((identity, owner)) = row.owner.credential() else { return };
         let is_it = |it: &mut Keeping| it.row == row.id && it.credential == owner;
-        if let Some(Keeping { client, .. }) = self.operator.names.keeping.take_if(is_it)
-            && self.clients[client].credential == Some(owner)
+        if let Some(Keeping { client, .. }) = self.keeping.take_if(is_it)
+            && world.clients[client].credential == Some(owner)
         {
-            self.coverage.hit("name-kept", 1);
-            self.clients[client].open_name(&self.plan, KEPT | row.id);
-            self.wake_client(client, self.now);
+            world.coverage.hit("name-kept", 1);
+            world.clients[client].open_name(&world.plan, KEPT | row.id);
+            world.wake_client(client, world.now);
         }
         if !row.is_suspended || row.is_open {
             return;
         }
-        self.coverage.hit("name-suspended", 1);
-        let client = (0..self.plan.clients).find(|client| name(&self.plan, *client) == identity);
+        world.coverage.hit("name-suspended", 1);
+        let client = (0..world.plan.clients).find(|client| name(&world.plan, *client) == identity);
         let client = client.expect("each identity is a client's");
-        let change = match self.clients[client].credential {
+        let change = match world.clients[client].credential {
             // The client has not been given its new credential yet.
             Some(credential) if credential == owner => return,
-            Some(credential) if self.operator.random.below(3) > 0 => {
+            Some(credential) if world.operator.random.below(3) > 0 => {
                 let keeping = Keeping { row: row.id, client, credential };
-                self.operator.names.keeping = Some(keeping);
+                self.keeping = Some(keeping);
                 NameChange::Keep {
                     row: row.id,
                     identity,
                     credential,
-                    nonce: self.nonce_of(keeping),
+                    nonce: nonce_of(world, keeping),
                 }
             }
             _ => NameChange::End { row: row.id, used: Timestamp(u64::MAX) },
         };
-        self.trace.line(self.now, || format!("node {node}: is {change}"));
-        let channels = self.process(node).names.as_ref().expect("the clients have names");
+        world.trace.line(world.now, || format!("node {node}: is {change}"));
+        let channels = world.process(node).names.as_ref().expect("the clients have names");
         let _ = channels.changes.try_send((change, Who::default()));
     }
+}
+
+/// Whether the next change of a credential suspends its names.
+pub(crate) fn holds_names(world: &mut World) -> bool {
+    world.plan.uses(Feature::HeldNames) && world.operator.random.below(4) > 0
+}
+
+fn nonce_of(world: &World, Keeping { row, client, credential }: Keeping) -> u64 {
+    name_nonce(&(KEPT | row).to_string(), Some(&prover(&world.plan, client, credential)))
 }

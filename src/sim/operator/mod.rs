@@ -4,41 +4,44 @@
 //! checkers watch. Once the faults have ended, the operator works through *chores*, one after the other.
 //! A chore waits for the result that the manual promises, and reports a violation after its deadline.
 
-mod accepted_loss;
+pub(crate) mod accepted_loss;
 mod addresses;
-mod backups;
+pub(crate) mod backups;
 mod discards;
 mod disks;
 pub(crate) mod dns;
-mod first_site;
+pub(crate) mod first_site;
 pub(crate) mod fix_sessions;
-mod held_names;
+mod fresh_reads;
+pub(crate) mod held_names;
 pub(crate) mod keys;
 mod log_copy;
 mod narrow_link;
 mod replacement;
-mod settings;
-mod site_edits;
+pub(crate) mod settings;
+pub(crate) mod site_edits;
 pub(crate) mod snapshots;
-mod take_over;
+pub(crate) mod take_over;
 pub(crate) mod tie_breakers;
+mod tight_disks;
 
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
 use crate::features::Feature;
 use crate::host::machine::Part;
 use crate::world::World;
+use crate::world::actor::Actor;
 use crate::world::plan::Plan;
 use quorate_base::frame::members::MemberList;
-use quorate_base::generations::Discarded;
+
 use quorate_base::prng::Prng;
-use quorate_base::types::{Nanos, NodeId};
+use quorate_base::types::Nanos;
 use quorate_control::changes::{ChangeProgress, MembershipChange};
 use quorate_control::sites::edit::SiteEdit;
 use quorate_replica::RoleState;
 
 /// The features that have chores.
-const DUTIES: [Feature; 13] = [
+const DUTIES: [Feature; 14] = [
     Feature::Failback,
     Feature::BadDisks,
     Feature::TieBreakers,
@@ -46,6 +49,7 @@ const DUTIES: [Feature; 13] = [
     Feature::NarrowLink,
     Feature::SnapshotRequests,
     Feature::SnapshotRot,
+    Feature::TightDisks,
     Feature::Backups,
     Feature::SiteEdits,
     Feature::FirstSite,
@@ -57,39 +61,54 @@ const DUTIES: [Feature; 13] = [
 /// Gets the time for which it has waited, ns. Returns whether it is done.
 type Chore = fn(&mut World, u64) -> Result<bool, Violation>;
 
+/// The chore that is this method of one of the operator's fields.
+macro_rules! chore {
+    ($field:ident.$method:ident) => {
+        |world, waited_ns| world.operator.$field.lend().$method(world, waited_ns)
+    };
+}
+use chore;
+
 /// The failback comes last, because the other chores move the leadership.
 const AFTER_THE_FAULTS: &[Chore] = &[
-    World::await_rotation,
+    keys::await_rotation,
     World::await_steady_cluster,
-    World::await_tie_breaker,
-    World::silence_tie_breaker,
-    World::await_tie_breaker,
+    fresh_reads::read_at_each_member,
+    tie_breakers::await_tie_breaker,
+    chore!(tie_breakers.silence_tie_breaker),
+    tie_breakers::await_tie_breaker,
     World::await_steady_cluster,
     World::await_schema,
-    World::kill_fix_session,
+    chore!(fix.kill_fix_session),
     World::await_pruned_history,
     World::await_good_snapshots,
-    World::restore_on_spare_host,
-    World::assign_new_site,
-    World::assign_old_site,
-    World::found_standby_site,
-    World::close_standby_site,
-    World::stop_moving_member,
-    World::move_member,
+    chore!(tight_disks.tighten_disks),
+    tight_disks::await_snapshots,
+    chore!(tight_disks.load_tight_disks),
+    chore!(tight_disks.serve_on_tight_disks),
+    tight_disks::await_snapshots_with_room,
+    tight_disks::await_cluster_with_room,
+    chore!(backups.restore_on_spare_host),
+    site_edits::assign_new_site,
+    site_edits::assign_old_site,
+    first_site::found_standby_site,
+    first_site::close_standby_site,
+    addresses::stop_moving_member,
+    addresses::move_member,
     World::await_steady_cluster,
-    World::stop_for_readdress,
-    World::readdress,
-    World::await_readdressed,
+    addresses::stop_for_readdress,
+    addresses::readdress,
+    addresses::await_readdressed,
     World::await_steady_cluster,
-    World::lose_host,
-    World::remove_lost_host,
-    World::add_new_host,
-    World::promote_new_host,
+    chore!(replacement.lose_host),
+    chore!(replacement.remove_lost_host),
+    chore!(replacement.add_new_host),
+    chore!(replacement.promote_new_host),
     World::await_steady_cluster,
-    World::try_narrow_link,
+    chore!(link.try_narrow_link),
     World::await_steady_cluster,
-    World::try_bad_disk,
-    World::await_failback,
+    chore!(disks.try_bad_disk),
+    settings::await_failback,
     World::begin_convergence,
 ];
 
@@ -99,24 +118,23 @@ pub(crate) struct Operator {
     chores: &'static [Chore],
     chore_since: Nanos,
     has_done_chores: bool,
-    settings: settings::Settings,
-    disks: disks::BadDisks,
-    tie_breakers: tie_breakers::TieBreakers,
-    pub(crate) keys: keys::Rotations,
-    names: held_names::HeldNames,
-    shown_discards: Vec<(NodeId, Discarded)>,
-    link: Option<narrow_link::Trial>,
-    lost_host: Option<replacement::LostHost>,
-    take_over: take_over::TakeOver,
-    rename_at: Nanos,
     /// Bit mask of the nodes that the operator has stopped.
     down: u32,
-    /// Bit mask of the nodes whose configured addresses override the logged ones.
-    readdressed: u32,
-    backups: backups::Backups,
     log_copy: Option<log_copy::EdgeCopy>,
-    fix_at: Nanos,
-    sole_voter: Option<accepted_loss::Before>,
+    pub(crate) settings: Actor<settings::Settings>,
+    disks: Actor<disks::BadDisks>,
+    tight_disks: Actor<tight_disks::TightDisks>,
+    tie_breakers: Actor<tie_breakers::TieBreakers>,
+    pub(crate) keys: Actor<keys::Rotations>,
+    names: Actor<held_names::HeldNames>,
+    pub(crate) discards: Actor<discards::Discards>,
+    link: Actor<narrow_link::NarrowLink>,
+    pub(crate) replacement: Actor<replacement::Replacement>,
+    pub(crate) take_over: Actor<take_over::TakeOver>,
+    site_edits: Actor<site_edits::SiteEdits>,
+    backups: Actor<backups::Backups>,
+    fix: Actor<fix_sessions::FixOperator>,
+    sole_voter: Actor<accepted_loss::SoleVoter>,
 }
 
 impl Operator {
@@ -127,22 +145,22 @@ impl Operator {
             chores: &[],
             chore_since: Nanos(0),
             has_done_chores: false,
-            settings: settings::Settings::default(),
-            disks: disks::BadDisks::default(),
-            tie_breakers: tie_breakers::TieBreakers::default(),
-            keys: keys::Rotations::default(),
-            names: held_names::HeldNames::default(),
-            shown_discards: Vec::new(),
-            link: None,
-            lost_host: None,
-            take_over: take_over::TakeOver::default(),
-            rename_at: Nanos(0),
             down: 0,
-            readdressed: 0,
-            backups: backups::Backups::default(),
-            log_copy: has_log_copy.then(log_copy::EdgeCopy::new),
-            fix_at: Nanos(0),
-            sole_voter: None,
+            log_copy: has_log_copy.then(|| log_copy::EdgeCopy::new(plan)),
+            settings: Actor::default(),
+            disks: Actor::default(),
+            tight_disks: Actor::default(),
+            tie_breakers: Actor::default(),
+            keys: Actor::default(),
+            names: Actor::default(),
+            discards: Actor::default(),
+            link: Actor::default(),
+            replacement: Actor::default(),
+            take_over: Actor::default(),
+            site_edits: Actor::default(),
+            backups: Actor::default(),
+            fix: Actor::default(),
+            sole_voter: Actor::default(),
         }
     }
 
@@ -159,25 +177,24 @@ impl Operator {
 impl World {
     /// Acts at `node`, within a cycle of its control thread.
     pub(crate) fn do_duties(&mut self, node: usize) -> Result<(), Violation> {
-        self.change_settings(node);
-        self.spoil_disk(node);
-        self.release_names(node);
-        self.rename_site(node);
-        self.follow_addresses(node);
+        self.operator.settings.lend().change_settings(self, node);
+        self.operator.disks.lend().spoil_disk(self, node);
+        self.operator.names.lend().release_names(self, node);
+        self.operator.site_edits.lend().rename_site(self, node);
         self.watch_schema(node)?;
         self.request_snapshot(node)?;
-        self.take_backup(node)?;
+        self.operator.backups.lend().take_backup(self, node)?;
         self.copy_log(node)?;
-        self.operate_fix_sessions(node);
-        self.watch_always_follower(node)?;
-        self.rotate_keys(node)
+        self.operator.fix.lend().operate_fix_sessions(self, node);
+        self.operator.tie_breakers.lend().watch_always_follower(self, node)?;
+        self.operator.keys.lend().rotate_keys(self, node)
     }
 
     /// Begins the chores on a healed network, and the convergence after them.
     pub(crate) fn finish_duties(&mut self) -> Result<(), Violation> {
         let is_repeated = core::mem::replace(&mut self.operator.has_done_chores, true);
         let has_duty = DUTIES.iter().any(|duty| self.plan.uses(*duty));
-        if is_repeated || !(has_duty || self.plan.replaces_a_host()) {
+        if is_repeated || !(has_duty || self.plan.replaces_a_host() || self.plan.probes_reads()) {
             return self.begin_convergence(0).map(drop);
         }
         self.begin_chores(AFTER_THE_FAULTS)
@@ -280,10 +297,11 @@ impl World {
     fn ask_for_change(&mut self, leader: usize, change: MembershipChange, edit: Option<SiteEdit>) {
         let local = self.machines[leader].clock.local(self.now);
         let changes = self.process(leader).controller.members_mut();
-        if changes.ask(local, change, Nanos::SECOND).is_ok() {
+        if let Ok(number) = changes.ask(local, change, Nanos::SECOND) {
             if let Some(edit) = edit {
                 changes.set_site_edit(edit);
             }
+            self.checks.change_asked(leader, number, change);
             self.trace
                 .line(self.now, || format!("node {leader}: is to change {change:?} {edit:?}"));
             self.wake_soon(leader, Part::Control);

@@ -25,7 +25,12 @@ const DEADLINE_NS: u64 = 10 * Nanos::SECOND;
 /// The link carries the log if it is this many times as fast as the log grows.
 const MARGIN: u64 = 3;
 
-pub(super) struct Trial {
+#[derive(Default)]
+pub(super) struct NarrowLink {
+    trial: Option<Trial>,
+}
+
+struct Trial {
     node: usize,
     /// The commit position when the member left.
     left_at: Position,
@@ -33,105 +38,139 @@ pub(super) struct Trial {
     round: Option<(Position, Nanos)>,
     /// If the link is slow: the log that the member lacked when it returned.
     backlog: Option<u64>,
+    /// The link has proved too narrow, so the load has ended. The member must be level after this wait.
+    drained_ns: Option<u64>,
     /// The plan's values before the load began.
     think_ns: u64,
     command_bytes_max: usize,
 }
 
-impl World {
-    pub(super) fn try_narrow_link(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(Trial { node, left_at, round, backlog, .. }) = self.operator.link else {
-            self.operator.link = self.begin_link_trial();
-            return Ok(self.operator.link.is_none());
+impl NarrowLink {
+    pub(super) fn try_narrow_link(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        let Some(Trial { node, left_at, round, backlog, .. }) = self.trial else {
+            self.trial = begin_link_trial(world);
+            return Ok(self.trial.is_none());
         };
-        if backlog.is_none() {
-            self.allow_commands(self.commands_per_look());
-        } else if self.operator.random.below(4 * self.plan.clients as u64) == 0 {
-            self.allow_commands(1);
+        if let Some(drained_ns) = self.trial.as_ref().and_then(|trial| trial.drained_ns) {
+            return self.await_drained_link(world, node, waited_ns > drained_ns);
         }
-        let commit = self.highest_commit();
+        if backlog.is_none() {
+            world.allow_commands(commands_per_look(world));
+        } else if world.operator.random.below(4 * world.plan.clients as u64) == 0 {
+            world.allow_commands(1);
+        }
+        let commit = world.highest_commit();
         let grown = commit.0.saturating_sub(left_at.0);
         let Some((goal, since)) = round else {
             // Beyond two windows the log is no longer in memory, and beyond twice the retention it is gone.
-            let enough = (4 * self.plan.window_bytes).max(5 * self.plan.retention_bytes);
-            let is_brief = self.plan.chance("brief-absence", 40);
-            let enough = if is_brief { self.plan.window_bytes } else { enough };
+            let enough = (4 * world.plan.window_bytes).max(5 * world.plan.retention_bytes);
+            let is_brief = world.plan.chance("brief-absence", 40);
+            let enough = if is_brief { world.plan.window_bytes } else { enough };
             if grown > enough || waited_ns > AWAY_NS_MAX {
-                self.paths.heal();
-                if self.plan.retention_bytes > 0 && self.plan.far.0 > 0 {
-                    self.plan.command_bytes_max /= FAR_LOAD_DIVISOR;
+                world.paths.heal();
+                if world.plan.retention_bytes > 0 && world.plan.far.0 > 0 {
+                    world.plan.command_bytes_max /= FAR_LOAD_DIVISOR;
                 }
-                if self.plan.chance("slow-link", 35) {
-                    self.paths.narrow.slow_down();
-                    self.plan.command_bytes_max = SLOW_COMMAND_BYTES;
-                    self.operator.link.as_mut().expect("the trial has begun").backlog = Some(grown);
+                if world.plan.chance("slow-link", 35) {
+                    world.paths.narrow.slow_down();
+                    world.plan.command_bytes_max = SLOW_COMMAND_BYTES;
+                    self.trial.as_mut().expect("the trial has begun").backlog = Some(grown);
                 }
-                self.begin_round(commit);
+                self.begin_round(world, commit);
             }
             return Ok(false);
         };
-        let process = self.machines[node].process.as_ref();
+        let process = world.machines[node].process.as_ref();
         if process.is_some_and(|it| it.core.observe().tail.position >= goal) {
-            if self.now.since(since) <= ROUND_NS {
-                self.coverage.hit("caught-up-under-load", 1);
-                return Ok(self.end_link_trial());
+            if world.now.since(since) <= ROUND_NS {
+                world.coverage.hit("caught-up-under-load", 1);
+                return Ok(self.end_link_trial(world));
             }
-            self.begin_round(commit);
+            self.begin_round(world, commit);
         }
-        let needed_ns = MARGIN * self.paths.narrow.time_ns(grown);
-        let backlog_ns = (MARGIN + 1) * self.paths.narrow.time_ns(backlog.unwrap_or(0));
+        let needed_ns = MARGIN * world.paths.narrow.time_ns(grown);
+        let backlog_ns = (MARGIN + 1) * world.paths.narrow.time_ns(backlog.unwrap_or(0));
         let is_late = waited_ns > DEADLINE_NS + backlog_ns;
         if is_late && needed_ns > waited_ns {
-            self.coverage.hit("link-too-narrow", 1);
-            return Ok(self.end_link_trial());
+            world.coverage.hit("link-too-narrow", 1);
+            world.allow_commands(0);
+            let trial = self.trial.as_mut().expect("the trial has begun");
+            trial.drained_ns = Some(waited_ns + DEADLINE_NS + 2 * needed_ns);
+            return Ok(false);
         }
         let what = format!("node {node} does not catch up with {grown} bytes");
-        self.keep_waiting(is_late, "catches_up", &what)
+        world.keep_waiting(is_late, "catches_up", &what)
     }
 
-    fn begin_link_trial(&mut self) -> Option<Trial> {
-        let leader = self.leader().filter(|_| self.plan.uses(Feature::NarrowLink))?;
-        let voters = self.voters();
-        let is_spare = |node: &usize| !voters.has(*node) || voters.count() > 2;
-        let others = (0..self.plan.nodes).filter(|node| *node != leader && self.belongs(*node));
-        let others: Vec<_> = others.filter(is_spare).collect();
-        let node = *others.get(self.operator.random.below(others.len().max(1) as u64) as usize)?;
-        self.paths.narrow.node = Some(node);
-        self.isolate(node);
-        for client in 0..self.plan.clients {
-            self.clients[client].next_at = self.now;
-            self.wake_client(client, self.now);
+    /// The link stays until the member is level, because its frames would otherwise be overtaken.
+    fn await_drained_link(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        is_late: bool,
+    ) -> Result<bool, Violation> {
+        let commit = world.highest_commit();
+        let process = world.machines[node].process.as_ref();
+        if process.is_some_and(|it| it.core.observe().tail.position >= commit) {
+            return Ok(self.end_link_trial(world));
         }
-        let bytes_max = 2 * LOOK_BYTES / (self.commands_per_look() as usize * self.plan.clients);
-        Some(Trial {
-            node,
-            left_at: self.highest_commit(),
-            round: None,
-            backlog: None,
-            think_ns: core::mem::replace(&mut self.plan.think_ns, THINK_NS),
-            command_bytes_max: core::mem::replace(&mut self.plan.command_bytes_max, bytes_max),
-        })
+        world.keep_waiting(is_late, "catches_up", "a member does not catch up with an idle log")
     }
 
-    /// What each client may send until the chore runs again.
-    fn commands_per_look(&self) -> u64 {
-        4_u64.div_ceil(self.plan.clients as u64)
+    fn begin_round(&mut self, world: &mut World, goal: Position) {
+        self.trial.as_mut().expect("the trial has begun").round = Some((goal, world.now));
     }
 
-    fn begin_round(&mut self, goal: Position) {
-        self.operator.link.as_mut().expect("the trial has begun").round = Some((goal, self.now));
-    }
-
-    fn end_link_trial(&mut self) -> bool {
-        let trial = self.operator.link.take().expect("the trial has begun");
-        self.plan.think_ns = trial.think_ns;
-        self.plan.command_bytes_max = trial.command_bytes_max;
-        self.paths.narrow.node = None;
-        self.allow_commands(0);
+    fn end_link_trial(&mut self, world: &mut World) -> bool {
+        let trial = self.trial.take().expect("the trial has begun");
+        world.plan.think_ns = trial.think_ns;
+        world.plan.command_bytes_max = trial.command_bytes_max;
+        world.paths.narrow.node = None;
+        world.paths.narrow.set_tcp_path(0, 0);
+        world.allow_commands(0);
         true
     }
+}
 
-    fn highest_commit(&self) -> Position {
+fn begin_link_trial(world: &mut World) -> Option<Trial> {
+    let leader = world.leader().filter(|_| world.plan.uses(Feature::NarrowLink))?;
+    let voters = world.voters();
+    let is_spare = |node: &usize| !voters.has(*node) || voters.count() > 2;
+    let others = (0..world.plan.nodes).filter(|node| *node != leader && world.belongs(*node));
+    let others: Vec<_> = others.filter(is_spare).collect();
+    let node = *others.get(world.operator.random.below(others.len().max(1) as u64) as usize)?;
+    world.paths.narrow.node = Some(node);
+    if world.plan.observers[node] {
+        world.paths.narrow.set_tcp_path(2 * world.plan.far.0, world.plan.far.1);
+    }
+    world.isolate(node);
+    for client in 0..world.plan.clients {
+        world.clients[client].next_at = world.now;
+        world.wake_client(client, world.now);
+    }
+    let bytes_max = 2 * LOOK_BYTES / (commands_per_look(world) as usize * world.plan.clients);
+    Some(Trial {
+        node,
+        left_at: world.highest_commit(),
+        round: None,
+        backlog: None,
+        drained_ns: None,
+        think_ns: core::mem::replace(&mut world.plan.think_ns, THINK_NS),
+        command_bytes_max: core::mem::replace(&mut world.plan.command_bytes_max, bytes_max),
+    })
+}
+
+/// What each client may send until the chore runs again.
+fn commands_per_look(world: &World) -> u64 {
+    4_u64.div_ceil(world.plan.clients as u64)
+}
+
+impl World {
+    pub(super) fn highest_commit(&self) -> Position {
         let processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
         processes.map(|process| process.core.observe().commit.0).max().unwrap_or_default()
     }

@@ -14,6 +14,7 @@ use crate::faults::members::record;
 use crate::faults::nemesis::AGREE_NS;
 use crate::features::Feature;
 use crate::host::machine::Process;
+use crate::operator::keys;
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_base::frame::members::sites::SiteName;
@@ -21,9 +22,14 @@ use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::types::NodeId;
 use quorate_control::changes::MembershipChange;
 
+#[derive(Default)]
+pub(crate) struct Replacement {
+    lost_host: Option<LostHost>,
+}
+
 /// The member whose host is lost, as it was listed.
 #[derive(Clone, Copy)]
-pub(super) struct LostHost {
+struct LostHost {
     member: ListedMember,
     site: Option<SiteName>,
     /// It has voted, or would have if its site had been active.
@@ -45,98 +51,118 @@ fn has_vote(list: &MemberList, node: NodeId) -> bool {
     list.votes(node) || list.sites().is_some_and(|sites| sites.is_eligible(node))
 }
 
-impl World {
-    pub(super) fn lose_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        if !self.plan.replaces_a_host() {
+impl Replacement {
+    pub(super) fn lose_host(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        if !world.plan.replaces_a_host() {
             return Ok(true);
         }
-        let Some(leader) = self.steady_leader() else {
-            return self.keep_waiting(waited_ns > AGREE_NS, "liveness", "a member does not follow");
+        let Some(leader) = world.steady_leader() else {
+            return world.keep_waiting(
+                waited_ns > AGREE_NS,
+                "liveness",
+                "a member does not follow",
+            );
         };
-        let list = *self.process(leader).controller.members().list();
-        let has_spare_voter = self.voters().count() > 2;
+        let list = *world.process(leader).controller.members().list();
+        let has_spare_voter = world.voters().count() > 2;
         let others = list.members().filter(|it| usize::from(it.node().0) != leader);
         let spares: Vec<_> = others.filter(|it| has_spare_voter || !it.is_voter()).collect();
-        let draw = self.operator.random.below(spares.len().max(1) as u64);
+        let draw = world.operator.random.below(spares.len().max(1) as u64);
         if let Some(&&member) = spares.get(draw as usize) {
             let site = list.sites().and_then(|sites| sites.of(member.node()));
             let had_vote = has_vote(&list, member.node());
-            self.operator.lost_host = Some(LostHost { member, site, had_vote });
+            self.lost_host = Some(LostHost { member, site, had_vote });
             let node = usize::from(member.node().0);
-            self.operator.down |= 1 << node;
-            self.crash(node);
+            world.operator.down |= 1 << node;
+            world.crash(node);
         }
         Ok(true)
     }
 
-    pub(super) fn remove_lost_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(host) = self.operator.lost_host else { return Ok(true) };
+    pub(super) fn remove_lost_host(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        let Some(host) = self.lost_host else { return Ok(true) };
         let node = host.member.node();
-        self.make_change(waited_ns, MembershipChange::Remove(node), |list| !is_member(list, node))
+        make_change(world, waited_ns, MembershipChange::Remove(node), |list| !is_member(list, node))
     }
 
-    pub(super) fn add_new_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(host) = self.operator.lost_host else { return Ok(true) };
+    pub(super) fn add_new_host(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        let Some(host) = self.lost_host else { return Ok(true) };
         let id = host.member.node();
         let node = usize::from(id.0);
-        let member = record(&self.plan, node).with(MemberRole::Observer, host.member.priority);
+        let member = record(&world.plan, node).with(MemberRole::Observer, host.member.priority);
         let change = MembershipChange::Add { member, again: true };
-        if !self.make_change(waited_ns, change, |list| is_member(list, id))? {
+        if !make_change(world, waited_ns, change, |list| is_member(list, id))? {
             return Ok(false);
         }
-        let leader = self.leader().expect("it has made the change");
-        let list = self.process(leader).controller.members().list();
+        let leader = world.leader().expect("it has made the change");
+        let list = world.process(leader).controller.members().list();
         if list.sites().and_then(|sites| sites.of(id)) != host.site {
             let text = format!("node {node} was at {:?}, and is now in {list:?}", host.site);
             return Err(Violation::new("replacement", text));
         }
-        self.check_holder_is_named(leader, id)?;
-        self.wipe(node);
-        let key_file = self.machines[leader].port.borrow().key_file.as_ref().map(Rc::clone);
-        self.machines[node].port.borrow_mut().key_file = key_file;
-        self.operator.down &= !(1 << node);
-        self.schedule(self.now.plus(1), Event::Start(node));
+        keys::check_holder_is_named(world, leader, id)?;
+        world.wipe(node);
+        let key_file = world.machines[leader].port.borrow().key_file.as_ref().map(Rc::clone);
+        world.machines[node].port.borrow_mut().key_file = key_file;
+        world.operator.down &= !(1 << node);
+        world.schedule(world.now.plus(1), Event::Start(node));
         Ok(true)
     }
 
-    pub(super) fn promote_new_host(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let Some(host) = self.operator.lost_host else { return Ok(true) };
+    pub(super) fn promote_new_host(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        let Some(host) = self.lost_host else { return Ok(true) };
         let node = host.member.node();
         // The leader decides which of the nodes that never lead have a vote.
-        let needs_vote = host.had_vote && !self.machines[usize::from(node.0)].always_follower;
+        let needs_vote = host.had_vote && !world.machines[usize::from(node.0)].always_follower;
         let change = MembershipChange::Promote { node, priority: host.member.priority };
         let is_done =
-            !needs_vote || self.make_change(waited_ns, change, |it| has_vote(it, node))?;
+            !needs_vote || make_change(world, waited_ns, change, |it| has_vote(it, node))?;
         if is_done {
-            self.coverage.hit("host-replaced", 1);
-            self.operator.lost_host = None;
+            world.coverage.hit("host-replaced", 1);
+            self.lost_host = None;
         }
         Ok(is_done)
     }
 
     /// Whether the change from `before` to `after` is a step of the replacement.
     pub(crate) fn is_replacing(&self, before: &MemberList, after: &MemberList) -> bool {
-        let Some(host) = self.operator.lost_host else { return false };
+        let Some(host) = self.lost_host else { return false };
         let node = host.member.node();
         is_member(before, node) != is_member(after, node)
     }
+}
 
-    /// Asks for `change` until every member has a committed list that `is_changed`.
-    fn make_change(
-        &mut self,
-        waited_ns: u64,
-        change: MembershipChange,
-        is_changed: impl Fn(&MemberList) -> bool,
-    ) -> Result<bool, Violation> {
-        if let Some(leader) = self.leader().filter(|leader| self.is_open_leader(*leader)) {
-            let Process { core, controller, .. } = &*self.process(leader);
-            let is_committed = core.list().end <= core.observe().commit.0;
-            if !is_changed(controller.members().list()) {
-                self.ask_for_change(leader, change, None);
-            } else if is_committed && self.all_lists(&is_changed) {
-                return Ok(true);
-            }
+/// Asks for `change` until every member has a committed list that `is_changed`.
+fn make_change(
+    world: &mut World,
+    waited_ns: u64,
+    change: MembershipChange,
+    is_changed: impl Fn(&MemberList) -> bool,
+) -> Result<bool, Violation> {
+    if let Some(leader) = world.leader().filter(|leader| world.is_open_leader(*leader)) {
+        let Process { core, controller, .. } = &*world.process(leader);
+        let is_committed = core.list().end <= core.observe().commit.0;
+        if !is_changed(controller.members().list()) {
+            world.ask_for_change(leader, change, None);
+        } else if is_committed && world.all_lists(&is_changed) {
+            return Ok(true);
         }
-        self.keep_waiting(waited_ns > AGREE_NS, "replacement", &format!("{change:?} is not made"))
     }
+    world.keep_waiting(waited_ns > AGREE_NS, "replacement", &format!("{change:?} is not made"))
 }

@@ -25,22 +25,22 @@ const JUNIOR: &[u8] = b"junior";
 const AUTOMATIC: u64 = 1;
 
 #[derive(Default)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     change_at: Nanos,
     has_asked_for_failback: bool,
 }
 
-impl World {
-    pub(super) fn change_settings(&mut self, node: usize) {
-        let is_due = self.phase == Phase::Chaos && self.now >= self.operator.settings.change_at;
-        if !self.plan.uses(Feature::Failback) || !is_due || !self.is_open_leader(node) {
+impl Settings {
+    pub(super) fn change_settings(&mut self, world: &mut World, node: usize) {
+        let is_due = world.phase == Phase::Chaos && world.now >= self.change_at;
+        if !world.plan.uses(Feature::Failback) || !is_due || !world.is_open_leader(node) {
             return;
         }
-        let operator = &mut self.operator;
-        operator.settings.change_at = operator.next_turn(self.now, &self.plan, CHANGES);
-        let is_first = !core::mem::replace(&mut operator.settings.has_asked_for_failback, true);
-        let random = &mut operator.random;
-        let controller = &mut self.machines[node].process.as_mut().expect("it leads").controller;
+
+        self.change_at = world.operator.next_turn(world.now, &world.plan, CHANGES);
+        let is_first = !core::mem::replace(&mut self.has_asked_for_failback, true);
+        let random = &mut world.operator.random;
+        let controller = &mut world.machines[node].process.as_mut().expect("it leads").controller;
         let by = Who::new(b"senior");
         let levels = [DurabilityLevel::Memory, DurabilityLevel::Disk];
         // The election may have ended the leadership already, and then refuses.
@@ -55,35 +55,15 @@ impl World {
         };
     }
 
-    /// Checks a setting that `node` has applied.
-    pub(crate) fn see_setting(&mut self, node: usize, event: &Event) -> Result<(), Violation> {
-        let Event::Updated { control: GroupControl::Durability, before, now } = *event else {
-            return Ok(());
-        };
-        if now.by != Who::new(JUNIOR) {
-            return Ok(());
-        }
-        self.coverage.hit("durability-raised", 1);
-        self.process(node).controller.ignore_configured_durability();
-        let on_disk = |value| {
-            let policy = Durability::of_value(value).expect("an operator has set it");
-            [policy.leader, policy.follower].map(|level| level == DurabilityLevel::Disk)
-        };
-        if on_disk(before).into_iter().zip(on_disk(now.value)).any(|(was, is)| was && !is) {
-            let text = format!("node {node} lowers the durability: {event:?}");
-            return Err(Violation::new("raised_durability", text));
-        }
-        Ok(())
-    }
-
     /// Checks a transfer that the control thread of `node` has begun in this cycle. `before` is the
     /// target at the start of the cycle.
     pub(crate) fn check_own_transfer(
         &mut self,
+        world: &mut World,
         node: usize,
         before: Option<NodeId>,
     ) -> Result<(), Violation> {
-        let controller = &self.machines[node].process.as_ref().expect("it runs").controller;
+        let controller = &world.machines[node].process.as_ref().expect("it runs").controller;
         let Some(to) = controller.election().handing().filter(|to| Some(*to) != before) else {
             return Ok(());
         };
@@ -94,32 +74,53 @@ impl World {
         if own == 0 || list.sites().is_some() || controller.election().disk() != DiskState::Good {
             return Ok(());
         }
-        if self.operator.settings.has_asked_for_failback && priority(to) > own {
-            self.coverage.hit("failback", 1);
+        if self.has_asked_for_failback && priority(to) > own {
+            world.coverage.hit("failback", 1);
             return Ok(());
         }
         Err(Violation::new("failback", format!("node {node} hands over to {to} for no reason")))
     }
+}
 
-    pub(super) fn await_failback(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        if !self.plan.uses(Feature::Failback)
-            || self.leader().is_some_and(|it| self.is_preferred(it))
-        {
-            return Ok(true);
-        }
-        // The wait doubles with each attempt, so it is about as long as all earlier waits together.
-        let is_late = waited_ns > self.operator.chore_since.0 + PROGRESS_NS;
-        self.keep_waiting(is_late, "failback", "the highest priority does not lead")
+/// Checks a setting that `node` has applied.
+pub(crate) fn see_setting(world: &mut World, node: usize, event: &Event) -> Result<(), Violation> {
+    let Event::Updated { control: GroupControl::Durability, before, now } = *event else {
+        return Ok(());
+    };
+    if now.by != Who::new(JUNIOR) {
+        return Ok(());
     }
+    world.coverage.hit("durability-raised", 1);
+    world.process(node).controller.ignore_configured_durability();
+    let on_disk = |value| {
+        let policy = Durability::of_value(value).expect("an operator has set it");
+        [policy.leader, policy.follower].map(|level| level == DurabilityLevel::Disk)
+    };
+    if on_disk(before).into_iter().zip(on_disk(now.value)).any(|(was, is)| was && !is) {
+        let text = format!("node {node} lowers the durability: {event:?}");
+        return Err(Violation::new("raised_durability", text));
+    }
+    Ok(())
+}
 
-    /// Whether `leader` may stay, by the setting and the priorities in its log.
-    fn is_preferred(&self, leader: usize) -> bool {
-        let process = self.machines[leader].process.as_ref().expect("it leads");
-        let setting = process.core.state().control(GroupControl::Takeover);
-        let list = process.controller.members().list();
-        let own = list.find(NodeId(leader as u16)).map_or(0, |it| it.priority);
-        let mut better = list.members().filter(|it| it.is_voter() && it.priority > own);
-        setting.is_none_or(|it| it.value != AUTOMATIC)
-            || better.all(|it| self.machines[usize::from(it.node().0)].always_follower)
+pub(super) fn await_failback(world: &mut World, waited_ns: u64) -> Result<bool, Violation> {
+    if !world.plan.uses(Feature::Failback)
+        || world.leader().is_some_and(|it| is_preferred(world, it))
+    {
+        return Ok(true);
     }
+    // The wait doubles with each attempt, so it is about as long as all earlier waits together.
+    let is_late = waited_ns > world.operator.chore_since.0 + PROGRESS_NS;
+    world.keep_waiting(is_late, "failback", "the highest priority does not lead")
+}
+
+/// Whether `leader` may stay, by the setting and the priorities in its log.
+fn is_preferred(world: &World, leader: usize) -> bool {
+    let process = world.machines[leader].process.as_ref().expect("it leads");
+    let setting = process.core.state().control(GroupControl::Takeover);
+    let list = process.controller.members().list();
+    let own = list.find(NodeId(leader as u16)).map_or(0, |it| it.priority);
+    let mut better = list.members().filter(|it| it.is_voter() && it.priority > own);
+    setting.is_none_or(|it| it.value != AUTOMATIC)
+        || better.all(|it| world.machines[usize::from(it.node().0)].always_follower)
 }

@@ -13,11 +13,14 @@ use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
 use crate::features::Feature;
 use crate::host::machine::Machine;
+use crate::host::retention::Worker;
 use crate::world::World;
 use crate::world::plan::Plan;
+use quorate_base::link::Shared;
 use quorate_base::types::{Nanos, Position};
 use quorate_journal::snapshot::history::HISTORY_FOLDER;
 use quorate_journal::snapshot::{SNAPSHOT_FOLDER, parse_snapshot_name};
+use quorate_journal::space::is_full;
 use quorate_journal::storage::DurableFile;
 use quorate_journal::{Disk, parse_segment_name};
 use quorate_replica::snapshotter::SnapshotEvent;
@@ -34,6 +37,8 @@ pub(crate) struct SnapshotRequests {
     goal: Option<Position>,
     /// The position of the snapshot that has answered it.
     answer: Option<Position>,
+    /// The last request has failed for lack of space.
+    pub(super) lacked_space: bool,
 }
 
 impl SnapshotRequests {
@@ -45,9 +50,31 @@ impl SnapshotRequests {
             SnapshotEvent::Current { position, answers } if answers == self.number => {
                 self.answer = Some(position);
             }
-            SnapshotEvent::Failed { answers, .. } if answers == self.number => self.goal = None,
+            SnapshotEvent::Failed { answers, ref error } if answers == self.number => {
+                self.goal = None;
+                self.lacked_space = is_full(error);
+            }
             _ => {}
         }
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        self.goal.is_some()
+    }
+}
+
+impl Worker {
+    /// Returns what the snapshot must cover.
+    pub(super) fn ask_for_snapshot(&mut self, shared: &Shared) -> Position {
+        let words = shared.words();
+        let goal = Position(words.applied.load(Acquire).min(words.durable.load(Acquire)));
+        let requests = &mut self.requests;
+        requests.number += 1;
+        requests.goal = Some(goal);
+        requests.answer = None;
+        requests.lacked_space = false;
+        self.snapshotter.ask(requests.number);
+        goal
     }
 }
 
@@ -75,7 +102,7 @@ impl Machine {
 
     fn awaits_snapshot(&self) -> bool {
         let worker = self.process.as_ref().and_then(|process| process.worker.as_ref());
-        worker.is_some_and(|worker| worker.requests.goal.is_some())
+        worker.is_some_and(|worker| worker.requests.is_open())
     }
 }
 
@@ -83,8 +110,7 @@ impl World {
     /// Checks the answer to the last request, and makes the next one if that is due.
     pub(super) fn request_snapshot(&mut self, node: usize) -> Result<(), Violation> {
         let process = self.machines[node].process.as_mut().expect("it runs");
-        let worker = process.worker.as_mut().filter(|_| self.plan.uses(Feature::SnapshotRequests));
-        let Some(worker) = worker else { return Ok(()) };
+        let Some(worker) = process.worker.as_mut() else { return Ok(()) };
         let requests = &mut worker.requests;
         if let Some(position) = requests.answer.take()
             && let Some(goal) = requests.goal.take()
@@ -95,14 +121,12 @@ impl World {
                 return Err(Violation::new("snapshot_request", text));
             }
         }
-        if self.phase == Phase::Chaos && requests.goal.is_none() && self.now >= requests.ask_at {
-            let words = process.shared.words();
-            let goal = Position(words.applied.load(Acquire).min(words.durable.load(Acquire)));
-            self.trace.line(self.now, || format!("node {node}: is to take a snapshot at {goal}"));
+        let is_due =
+            self.phase == Phase::Chaos && !requests.is_open() && self.now >= requests.ask_at;
+        if is_due && self.plan.uses(Feature::SnapshotRequests) {
             requests.ask_at = self.operator.next_turn(self.now, &self.plan, REQUESTS);
-            requests.number += 1;
-            requests.goal = Some(goal);
-            worker.snapshotter.ask(requests.number);
+            let goal = worker.ask_for_snapshot(&process.shared);
+            self.trace.line(self.now, || format!("node {node}: is to take a snapshot at {goal}"));
         }
         Ok(())
     }

@@ -42,88 +42,99 @@ impl Plan {
     }
 }
 
-impl World {
-    pub(super) fn watch_always_follower(&mut self, node: usize) -> Result<(), Violation> {
-        if !self.machines[node].always_follower {
+impl TieBreakers {
+    pub(super) fn watch_always_follower(
+        &mut self,
+        world: &mut World,
+        node: usize,
+    ) -> Result<(), Violation> {
+        if !world.machines[node].always_follower {
             return Ok(());
         }
-        if self.process(node).controller.election().leads() {
+        if world.process(node).controller.election().leads() {
             let text = format!("node {node} leads, although it is always a follower");
             return Err(Violation::new("never_leads", text));
         }
-        let operator = &mut self.operator;
+
         // In half of the runs, that time is after the faults.
-        let draw = || Nanos(operator.random.below(2 * self.plan.chaos_ns));
-        let leave_at = operator.tie_breakers.leave_at.get_or_insert_with(draw);
+        let draw = || Nanos(world.operator.random.below(2 * world.plan.chaos_ns));
+        let leave_at = self.leave_at.get_or_insert_with(draw);
         let is_stopping =
-            self.machines[node].process.as_ref().is_some_and(|it| it.restart.is_some());
-        if self.phase == Phase::Chaos && self.now >= *leave_at && !is_stopping {
+            world.machines[node].process.as_ref().is_some_and(|it| it.restart.is_some());
+        if world.phase == Phase::Chaos && world.now >= *leave_at && !is_stopping {
             *leave_at = Nanos(u64::MAX);
-            self.trace.line(self.now, || format!("node {node}: may lead from now on"));
-            self.machines[node].always_follower = false;
-            self.stop(node);
+            world.trace.line(world.now, || format!("node {node}: may lead from now on"));
+            world.machines[node].always_follower = false;
+            world.stop(node);
         }
         Ok(())
     }
 
-    fn is_always_follower(&self, member: &ListedMember) -> bool {
-        self.machines[usize::from(member.node().0)].always_follower
-    }
-
-    /// Whether the votes in the leader's list are as the manual says.
-    fn has_right_votes(&self, leader: usize) -> bool {
-        let process = self.machines[leader].process.as_ref().expect("it leads");
-        let list = process.controller.members().list();
-        let voters = || list.members().filter(|it| it.is_voter());
-        let followers = voters().filter(|it| self.is_always_follower(it)).count();
-        let mains = voters().count() - followers;
-        if !Capability::TieBreakers.is_enabled_at(process.controller.levels().in_use()) {
-            return true;
-        }
-        if !self.began_with_marks(leader) {
-            return followers < mains;
-        }
-        // An observer that an operator has demoted is no spare.
-        let spares = || list.members().filter(|it| it.solo & ListedMember::SPARE != 0);
-        let has_follower = followers > 0 || spares().next().is_some();
-        followers == usize::from(mains.is_multiple_of(2) && has_follower)
-            && spares().all(|it| self.is_always_follower(it))
-    }
-
-    fn began_with_marks(&self, leader: usize) -> bool {
-        let process = self.machines[leader].process.as_ref().expect("it leads");
-        let level = process.shared.words().founding_level.load(Relaxed);
-        Capability::MarkedTieBreaker.is_enabled_at(level)
-    }
-
-    pub(super) fn await_tie_breaker(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let is_right = || self.steady_leader().is_some_and(|leader| self.has_right_votes(leader));
-        if !self.plan.uses(Feature::TieBreakers) || is_right() {
-            return Ok(true);
-        }
-        self.keep_waiting(waited_ns > AGREE_NS, "tie_breaker", "the wrong nodes vote")
-    }
-
-    pub(super) fn silence_tie_breaker(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        let voters = self.voters();
-        let Some(node) = self.operator.tie_breakers.silent else {
-            let is_replaced = self.leader().is_some_and(|leader| self.began_with_marks(leader));
-            let has_vote = |node: &usize| self.machines[*node].always_follower && voters.has(*node);
-            let found = (0..self.plan.nodes).find(has_vote).filter(|_| is_replaced);
+    pub(super) fn silence_tie_breaker(
+        &mut self,
+        world: &mut World,
+        waited_ns: u64,
+    ) -> Result<bool, Violation> {
+        let voters = world.voters();
+        let Some(node) = self.silent else {
+            let is_replaced = world.leader().is_some_and(|leader| began_with_marks(world, leader));
+            let has_vote =
+                |node: &usize| world.machines[*node].always_follower && voters.has(*node);
+            let found = (0..world.plan.nodes).find(has_vote).filter(|_| is_replaced);
             let Some(node) = found else { return Ok(true) };
-            self.operator.tie_breakers.silent = Some(node);
-            self.isolate(node);
+            self.silent = Some(node);
+            world.isolate(node);
             return Ok(false);
         };
         if voters.has(node) {
             let what = format!("node {node} is silent, and still votes");
-            return self.keep_waiting(waited_ns > SILENCE_NS, "tie_breaker", &what);
+            return world.keep_waiting(waited_ns > SILENCE_NS, "tie_breaker", &what);
         }
-        self.coverage.hit("tie-breaker-demoted", 1);
-        self.paths.heal();
+        world.coverage.hit("tie-breaker-demoted", 1);
+        world.paths.heal();
         Ok(true)
     }
+}
 
+fn is_always_follower(world: &World, member: &ListedMember) -> bool {
+    world.machines[usize::from(member.node().0)].always_follower
+}
+
+/// Whether the votes in the leader's list are as the manual says.
+fn has_right_votes(world: &World, leader: usize) -> bool {
+    let process = world.machines[leader].process.as_ref().expect("it leads");
+    let list = process.controller.members().list();
+    let voters = || list.members().filter(|it| it.is_voter());
+    let followers = voters().filter(|it| is_always_follower(world, it)).count();
+    let mains = voters().count() - followers;
+    if !Capability::TieBreakers.is_enabled_at(process.controller.levels().in_use()) {
+        return true;
+    }
+    if !began_with_marks(world, leader) {
+        return followers < mains;
+    }
+    // An observer that an operator has demoted is no spare.
+    let spares = || list.members().filter(|it| it.solo & ListedMember::SPARE != 0);
+    let has_follower = followers > 0 || spares().next().is_some();
+    followers == usize::from(mains.is_multiple_of(2) && has_follower)
+        && spares().all(|it| is_always_follower(world, it))
+}
+
+fn began_with_marks(world: &World, leader: usize) -> bool {
+    let process = world.machines[leader].process.as_ref().expect("it leads");
+    let level = process.shared.words().founding_level.load(Relaxed);
+    Capability::MarkedTieBreaker.is_enabled_at(level)
+}
+
+pub(super) fn await_tie_breaker(world: &mut World, waited_ns: u64) -> Result<bool, Violation> {
+    let is_right = || world.steady_leader().is_some_and(|leader| has_right_votes(world, leader));
+    if !world.plan.uses(Feature::TieBreakers) || is_right() {
+        return Ok(true);
+    }
+    world.keep_waiting(waited_ns > AGREE_NS, "tie_breaker", "the wrong nodes vote")
+}
+
+impl World {
     pub(super) fn isolate(&mut self, node: usize) {
         self.trace.line(self.now, || format!("node {node}: is cut off"));
         let fault = Fault::Isolate;

@@ -1,7 +1,7 @@
 //! Stops of the whole cluster.
 
 use super::{MS, Script};
-use crate::campaigns::closing::CLOSE_NS;
+use crate::campaigns::closing::{self, CLOSE_NS};
 use crate::check::Violation;
 use crate::host::machine::Part;
 use crate::world::paths::Traffic;
@@ -25,7 +25,7 @@ fn follower_stays_while_only_its_core_hears_the_leader() -> Result<(), Violation
     stage.world.carry_out(0)?;
     // The leader waits until node 2 has synced the last entry.
     stage.suspend(2, Part::Sync, 2 * timeout_ms);
-    stage.world.begin_closing()?;
+    closing::begin_closing(&mut stage.world)?;
     stage.world.paths.cut(0, 2, Traffic::Control, true);
     stage.run(4 * timeout_ms)?;
     stage.world.paths.heal();

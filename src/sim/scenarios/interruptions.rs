@@ -13,8 +13,8 @@ fn recover_and_discard(changes: u64) -> Result<Coverage, Violation> {
     let mut stage = script.serving();
     stage.isolate(2);
     stage.run(50)?;
-    stage.world.faults.interruptions = Interruptions::new(changes);
-    stage.world.faults.interruptions.when = Interrupt::After(changes);
+    *stage.world.faults.interruptions.lend() = Interruptions::new(changes);
+    stage.world.faults.interruptions.lend().set(Interrupt::After(changes));
     // This varies the order of the returns, and whether a node discards its whole log.
     stage.world.nemesis.random = Prng::new(changes);
     stage.world.lose_all_but(2);

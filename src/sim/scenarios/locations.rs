@@ -52,7 +52,7 @@ fn location_may_be_started_until_its_removal_reaches_the_control_thread() -> Res
     let (place, takeover) = process.control_link.from_locations.try_recv().unwrap();
     process.locations.put(place, takeover);
     process.masters.see(now, place, &takeover);
-    world.drive_location_ownership(0, now)?;
+    world.faults.locations.lend().drive_location_ownership(&mut world, 0, now)?;
     assert_eq!(world.coverage.of("location-taken"), 1);
     Ok(())
 }

@@ -8,6 +8,7 @@ mod cluster_stop;
 mod disks;
 mod durability_policy;
 mod elections;
+mod event_queue;
 mod failures;
 mod hints;
 mod holes;

@@ -3,7 +3,8 @@
 use super::retention::trimming;
 use super::stage::Stage;
 use super::{Fault, MS, Script};
-use crate::campaigns::closing::CLOSE_NS;
+use crate::campaigns::closing::GroupEnd;
+use crate::campaigns::closing::{self, CLOSE_NS};
 use crate::check::Violation;
 use crate::faults::stories::Story;
 use crate::host::machine::Part;
@@ -97,7 +98,7 @@ fn leader_that_halts_during_a_group_stop_leaves_the_rest_to_an_operator() -> Res
     stage.world.process(0).controller.stop_cluster(now, Who::default()).unwrap();
     stage.world.carry_out(0)?;
     stage.suspend(0, Part::Control, 1000);
-    stage.world.begin_closing()?;
+    closing::begin_closing(&mut stage.world)?;
     // Node 2 misses the last entry. Node 1 receives it and stops. Node 0 restarts alone.
     stage.isolate(2);
     stage.run(50)?;
@@ -123,9 +124,9 @@ fn node_in_a_newer_term_counts_as_a_fault_of_a_group_stop() {
         }
         let world = &mut stage.world;
         world.nemesis.random = Prng::new(seed);
-        world.begin_closing().unwrap();
-        world.see_closing(world.now).unwrap();
-        world.group_end.as_ref().unwrap().has_ended(2)
+        closing::begin_closing(world).unwrap();
+        GroupEnd::of(world).see_closing(world, world.now).unwrap();
+        world.group_end.as_ref().unwrap().lend().has_ended(2)
     };
     let undisturbed = (0..20).find(|&seed| !operator_steps_in(seed, false)).unwrap();
     assert!(operator_steps_in(undisturbed, true));

@@ -79,3 +79,28 @@ fn member_with_many_gaps_asks_for_them_over_a_small_mtu() -> Result<(), Violatio
     assert!(stage.seen(2).tail.position >= goal, "{:?}", stage.seen(2));
     Ok(())
 }
+
+#[test]
+fn a_distant_member_finds_a_small_mtu_although_its_gaps_leave_the_memory() -> Result<(), Violation>
+{
+    let mut script = on([Multicast::Never; 3], [usize::MAX, usize::MAX, 600]);
+    let plan = &mut script.plan;
+    plan.observers[2] = true;
+    plan.far = (80 * MS, 0);
+    // The memory holds about a second of this load, which is less than ten round trips.
+    plan.set_up_small_memory();
+    plan.clients = 1;
+    plan.command_bytes_max = 1_600;
+    plan.think_ns = 10 * MS;
+    plan.commands = u64::MAX / 2;
+    plan.chaos_ns = 60_000 * MS;
+    let mut stage = script.stage();
+    stage.until(15_000)?;
+    let catch_ups = stage.world.coverage.of("caught-up");
+    assert!(catch_ups > 0, "the path was known before the first gap left the memory");
+    let goal = stage.seen(0).tail.position;
+    stage.run(5_000)?;
+    assert_eq!(stage.world.coverage.of("caught-up"), catch_ups, "the stream does not arrive");
+    assert!(stage.seen(2).tail.position > goal, "{:?}", stage.seen(2));
+    Ok(())
+}

@@ -37,16 +37,17 @@ macro_rules! campaigns {
 // Each campaign has its own seeds, because a seed draws the same features under any flags.
 campaigns! {
     fixed_seeds: Some(0), 500, "";
-    fresh_seeds: None, 60, "--any-coverage";
-    short_runs: Some(10_000), 400, "--short --any-coverage";
+    fresh_seeds: None, 50, "--any-coverage";
+    short_runs: Some(10_000), 330, "--short --any-coverage";
     two_nodes: Some(20_000), 100, "--nodes 2 --any-coverage";
-    quorum_lost_for_good: Some(30_000), 200, "--lose-quorum --short --any-coverage";
-    damaged_files_and_clock_steps: Some(40_100), 100, "--host-faults";
+    quorum_lost_for_good: Some(30_000), 160, "--lose-quorum --short --any-coverage";
+    damaged_files_and_clock_steps: Some(40_100), 104, "--host-faults";
     sites: Some(50_000), 30, "--sites";
     tie_breakers: Some(80_000), 30, "--with tie-breakers --any-coverage";
     streams: Some(60_000), 150, "--streams";
     histories: Some(70_000), 208, "--histories";
-    edges: Some(0), 100, "--edges --any-coverage";
+    typed: Some(90_000), 40, "--typed";
+    edges: Some(0), 300, "--edges";
 }
 
 impl Campaign {

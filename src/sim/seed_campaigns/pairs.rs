@@ -13,7 +13,8 @@ const PARTS_OF_FEATURES: [Fault; 4] =
 /// The plans of the campaigns whose seeds are fixed.
 fn plans() -> Vec<Plan> {
     let mut plans = Vec::new();
-    for campaign in CAMPAIGNS.iter().filter(|it| !it.flags.contains("--edges")) {
+    let draws_features = |flags: &str| !flags.contains("--edges") && !flags.contains("--typed");
+    for campaign in CAMPAIGNS.iter().filter(|it| draws_features(it.flags)) {
         let Some(from) = campaign.from else { continue };
         let overrides = parse(campaign.flags).overrides();
         plans.extend((from..from + campaign.seeds).map(|seed| overrides.plan(seed)));

@@ -60,7 +60,9 @@ fn every_planted_bug_is_noticed() {
     if env::var_os("QUORATE_BLESS").is_some() {
         fs::write(SEEDS_FILE, after).unwrap();
     } else if outdated > 0 {
-        println!("NOTE: {outdated} seeds of planted bugs are out of date; see CONTRIBUTING.md");
+        println!(
+            "NOTE: {outdated} seeds of planted bugs are out of date; see docs/internals/testing.md"
+        );
     }
     assert!(missed.is_empty(), "the expected checkers did not notice {missed:?}");
 }

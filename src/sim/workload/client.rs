@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::guest::Requests;
 use super::library::{Entry, Library};
+use super::load::STATED_COST_SHIFT;
 use super::old_clients::OLD_CLIENT;
 use super::reader::Wrote;
 use super::requests::{Commands, Question};
@@ -20,7 +21,8 @@ use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Generation, Nanos, Sequence, SessionId, Timestamp};
 use quorate_client::{
-    ClientSettings, ClientState, GATHER_NS, Outcome, Refusal, Request, SeenHistory, SessionTicket,
+    ClientSettings, ClientState, CloseCause, GATHER_NS, Outcome, Refusal, Request, SeenHistory,
+    SessionTicket,
 };
 use quorate_machine::service::Rejection;
 
@@ -96,13 +98,15 @@ struct Waiting {
 pub(crate) enum Claim {
     /// It takes the session over, with the owner's name or else its first ticket.
     TakeOver,
-    /// It resumes with the current ticket, and resends the owner's unanswered commands.
+    /// It resumes with the current ticket, and resends the owner's unanswered commands. A lagging
+    /// standby has an earlier ticket, and so resends answered commands too.
     Resend,
     /// It resumes with the owner's first ticket, and sends new commands under used numbers.
     Careless,
 }
 
 /// What a client starts from when it claims a session.
+#[derive(Clone)]
 pub(crate) struct Handover {
     entry: Entry,
     again: VecDeque<(Request, Waiting)>,
@@ -119,6 +123,9 @@ pub(crate) struct SimClient {
     waiting: BTreeMap<Request, Waiting>,
     /// Unanswered commands of an earlier instance. They are resent first, in this order.
     again: VecDeque<(Request, Waiting)>,
+    /// A lagging standby's copy: an earlier ticket of this instance, and all commands after it.
+    standby: Option<Handover>,
+    standby_lag: Option<usize>,
     /// How many resent commands were answered as applied.
     pub(crate) resolved: u64,
     /// Commands sent by all instances. `asked` counts the queries of a query-only client.
@@ -179,6 +186,8 @@ impl SimClient {
             random,
             waiting: BTreeMap::new(),
             again: VecDeque::new(),
+            standby: None,
+            standby_lag: plan.standby_lag(),
             resolved: 0,
             sent: 0,
             asked: 0,
@@ -303,7 +312,9 @@ impl SimClient {
     /// What another client needs to claim this one's session, if it has any.
     pub(crate) fn hand_over(&self, how: Claim) -> Option<Handover> {
         let entry = match how {
-            Claim::Resend => return self.to_resend(true),
+            Claim::Resend => {
+                return self.to_resend(true).map(|current| self.standby.clone().unwrap_or(current));
+            }
             Claim::TakeOver => {
                 self.name.map(Entry::Named).or(self.first_ticket.map(Entry::TakeOver))?
             }
@@ -331,6 +342,7 @@ impl SimClient {
     pub(crate) fn claim(&mut self, plan: &Plan, Handover { entry, again }: Handover) {
         self.port.borrow_mut().clear();
         self.waiting.clear();
+        self.standby = None;
         (self.again, self.opened, self.mismatched) = (again, None, false);
         self.halted = false;
         self.has_resumed = matches!(entry, Entry::Resume(_));
@@ -363,13 +375,24 @@ impl SimClient {
         self.notes.extend(self.opened.map(|(session, client)| Note { session, client, what }));
     }
 
+    fn note_end(&mut self, plan: &Plan, cause: CloseCause) {
+        match cause {
+            _ if self.library.is_replaced() => self.note(Noted::Replaced),
+            CloseCause::SessionLost => self.note(Noted::SessionLost),
+            CloseCause::Asked if self.name.is_some() || plan.confirms_closes(self.number) => {
+                self.note(Noted::CloseConfirmed);
+            }
+            _ => {}
+        }
+    }
+
     /// Notes when the instance opens, and replaces one that cannot go on.
     fn follow_session(&mut self, plan: &Plan) {
         match self.library.state() {
-            ClientState::Closed(_) => {
-                if self.library.is_replaced() {
-                    self.note(Noted::Replaced);
-                } else if let Some(name) = self.name.filter(|_| self.closes) {
+            ClientState::Closed(cause) => {
+                self.note_end(plan, cause);
+                if let Some(name) = self.name.filter(|_| self.closes && !self.library.is_replaced())
+                {
                     let entry = Entry::Named(name);
                     return self.claim(plan, Handover { entry, again: VecDeque::new() });
                 }
@@ -396,7 +419,7 @@ impl SimClient {
     pub(crate) fn step(&mut self, now: Nanos, plan: &Plan, ended: &mut Vec<Ended>) {
         let local = self.clock.local(now);
         if let Library::Carried(carried) = &mut self.library {
-            self.notes.extend(carried.send_as_earlier());
+            self.notes.extend(carried.step_earlier());
         }
         let mut answers = Vec::new();
         self.library.poll(local, |answer| {
@@ -552,10 +575,40 @@ impl SimClient {
             }
             return;
         }
-        let commands = Commands::draw(self.last_command() + 1, plan, &mut self.random);
-        if let Ok(sequence) = self.send(commands) {
-            self.sent += commands.count;
-            self.waiting.insert(Request::Command(sequence), waiting(Content::Commands(commands)));
+        self.send_new(now, plan, 0, None);
+    }
+
+    /// Sends the next command or batch, which states that it costs `cost_us`, and begins with the
+    /// byte `kind` if there is one. Returns whether the library has accepted it.
+    pub(crate) fn send_new(
+        &mut self,
+        now: Nanos,
+        plan: &Plan,
+        cost_us: u64,
+        kind: Option<u8>,
+    ) -> bool {
+        let count = kind.map_or(self.sent + 1, |kind| (self.sent + 1) << 8 | u64::from(kind));
+        let first = cost_us << STATED_COST_SHIFT | (self.number as u64) << 32 | count;
+        let commands = Commands::draw(first, plan, &mut self.random);
+        let Ok(sequence) = self.send(commands) else { return false };
+        self.sent += commands.count;
+        let content = Content::Commands(commands);
+        let waiting = Waiting { content, sent_at: now, resumed: false, copied: false };
+        self.waiting.insert(Request::Command(sequence), waiting);
+        self.copy_to_standby(Request::Command(sequence), waiting);
+        true
+    }
+
+    /// Adds a new command to a lagging standby's copy, which begins anew when it is full.
+    fn copy_to_standby(&mut self, request: Request, waiting: Waiting) {
+        let Some(lag) = self.standby_lag else { return };
+        match self.standby.as_mut().filter(|standby| standby.again.len() < lag) {
+            Some(standby) => {
+                standby
+                    .again
+                    .push_back((request, Waiting { resumed: true, copied: true, ..waiting }));
+            }
+            None => self.standby = self.to_resend(true),
         }
     }
 }
@@ -578,6 +631,9 @@ fn library(
     settings.in_flight_max = plan.in_flight;
     settings.session_timeout_ns = plan.session_timeout_ns;
     settings.end.keep_alive_ns = settings.end.keep_alive_ns.min(plan.session_timeout_ns / 5);
+    if let Some(bytes) = plan.gateway_window_bytes(number) {
+        settings.end.window_bytes = bytes;
+    }
     if !plan.forward {
         settings.forward_after_ns = u64::MAX;
     }
@@ -589,5 +645,8 @@ fn library(
         plan.uses(Feature::StrictOrder),
     );
     library.set_gather(gathers(number, plan));
+    if plan.confirms_closes(number) {
+        library.confirm_close();
+    }
     library
 }

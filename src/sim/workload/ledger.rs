@@ -16,7 +16,7 @@ use crate::workload::schema::Schema;
 use crate::world::plan::Plan;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::output::{IdentityName, StreamName};
-use quorate_base::limits::LANE_PIECE_BYTES;
+use quorate_base::limits::{LANE_PIECE_BYTES, MESSAGE_BYTES_MAX};
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_machine::service::fix_acceptor::FixAcceptor;
 use quorate_machine::service::hash::Fingerprint;
@@ -31,16 +31,37 @@ const REFUSED_EVERY: u64 = 13;
 /// The rejection code of those commands.
 pub(crate) const REFUSED: Rejection = Rejection(13);
 
+/// In a run that publishes, a timer fails in one entry of this many.
+const TIMER_FAILS_EVERY: u64 = 5;
+/// In a run with long messages, one command in this many has them. A batch has at most one, and it
+/// belongs to the private stream that a subscriber of all streams reads.
+const LONG_EVERY: u64 = 60;
+
+/// The owners of the private streams. A subscriber has the second. The other names have the first or the
+/// last slot in the engine's table of streams, so they collide, and a search wraps around. The hash of a
+/// name is part of the state hash, and therefore never changes.
+const OWNERS: [&str; 5] = ["s112090", "b", "s50285", "s193821", "s69625"];
+
+/// A pending timer. A timer that precedes another one by this order fires first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Pending {
+    due: Timestamp,
+    /// The number of applied commands when it was scheduled, or 0 if it comes from a snapshot.
+    scheduled_at: usize,
+}
+
 /// The service state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ledger {
     entries: Vec<u64>,
     hash: u64,
     before: (usize, u64),
-    /// Pending timers and their due times.
-    pending: BTreeMap<u64, Timestamp>,
-    pending_before: BTreeMap<u64, Timestamp>,
-    /// The number of fired timers. `wrong` is the first that fired when not pending or not due.
+    /// Pending timers, by id.
+    pending: BTreeMap<u64, Pending>,
+    pending_before: BTreeMap<u64, Pending>,
+    /// The latest scheduling of a timer that has fired. The leader knew all earlier ones.
+    known_to_leader: usize,
+    /// The number of fired timers. `wrong` is the first that fired when not pending, due or next.
     fired: u64,
     wrong: Option<(u64, Timestamp)>,
     /// The events whose result has arrived, and the first that had two.
@@ -48,8 +69,11 @@ pub(crate) struct Ledger {
     answered_twice: Option<u64>,
     /// Whether the service uses timers and events.
     effects: bool,
+    /// The events of every command, or 0 if only some commands emit one.
+    event_burst: u64,
     /// Whether it publishes each command on [`Ledger::ALL`] and on a private stream.
     publishes: bool,
+    has_long_messages: bool,
     /// See [`Ledger::padding`].
     padding_bytes: usize,
     /// The bytes that a snapshot has after the state, in place of a larger one.
@@ -82,7 +106,9 @@ impl Ledger {
         let pieces = if is_large { plan.pick("snapshot-pieces", &[1, 2, 5]) } else { 0 };
         Self {
             effects,
+            event_burst: plan.load.event_burst,
             publishes,
+            has_long_messages: plan.has_long_messages(),
             padding_bytes,
             ballast_bytes: pieces * LANE_PIECE_BYTES as usize,
             schema: plan.uses(Feature::Schema).then(|| Schema::of_build(build)),
@@ -109,20 +135,24 @@ impl Ledger {
 
     /// The private stream of the command with this number.
     pub(crate) fn private(number: u64) -> StreamName {
-        StreamName::private(IdentityName::parse(&[b'a' + (number % 5) as u8]).expect("a letter"))
+        let owner = OWNERS[(number % OWNERS.len() as u64) as usize];
+        StreamName::private(IdentityName::parse(owner.as_bytes()).expect("a valid name"))
     }
 
     /// Encodes a command's index and number, with padding whose length depends on the number.
-    fn message(place: usize, number: u64) -> Vec<u8> {
+    fn message(place: usize, number: u64, may_be_long: bool) -> Vec<u8> {
         let mut message = [(place as u64).to_le_bytes(), number.to_le_bytes()].concat();
-        message.resize(message.len() + (number % 61) as usize, number as u8);
+        let is_long = may_be_long && number % LONG_EVERY == 1;
+        let usual = message.len() + (number % 61) as usize;
+        message.resize(if is_long { MESSAGE_BYTES_MAX } else { usual }, number as u8);
         message
     }
 
     /// Decodes the index and number of a message, if all its bytes are right.
     pub(crate) fn parse_message(message: &[u8]) -> Option<(usize, u64)> {
         let (place, number) = (Self::number(message)? as usize, Self::number(message.get(8..)?)?);
-        (message == Self::message(place, number)).then_some((place, number))
+        let is_long = message.len() == MESSAGE_BYTES_MAX;
+        (message == Self::message(place, number, is_long)).then_some((place, number))
     }
 
     /// The applied commands, in order.
@@ -130,7 +160,7 @@ impl Ledger {
         &self.entries
     }
 
-    /// The first timer that fired when it was not pending or not due, and the time.
+    /// The first timer that fired when it was not pending, due or next, and the time.
     pub(crate) fn wrong(&self) -> Option<(u64, Timestamp)> {
         self.wrong
     }
@@ -163,25 +193,40 @@ impl Ledger {
     fn use_effects(&mut self, context: &Context<'_>, number: u64) -> Result<(), Rejection> {
         let after = Nanos::MILLISECOND * (1 + number * 7 % 300);
         let due = Timestamp(context.time.0 + after);
+        let timer = Pending { due, scheduled_at: self.entries.len() };
+        for _ in 0..self.event_burst {
+            context.emit(&number.to_le_bytes())?;
+        }
         let last = self.pending.last_key_value().map(|(id, _)| *id);
         match (number % 4, last) {
             (0, _) => {
                 context.schedule(number, due)?;
-                self.pending.insert(number, due);
+                self.pending.insert(number, timer);
             }
             (1, Some(id)) => {
                 context.schedule(id, due)?;
-                self.pending.insert(id, due);
+                self.pending.insert(id, timer);
             }
             (2, Some(id)) => {
                 context.cancel(id)?;
                 self.pending.remove(&id);
             }
+            _ if self.event_burst > 0 => {}
             _ => {
                 context.emit(&number.to_le_bytes())?;
             }
         }
         Ok(())
+    }
+
+    /// Whether the leader has passed over a timer that precedes `fired`. It cannot know one whose command
+    /// it has not applied yet. The engine postpones a timer that fails, which then has another due time.
+    fn is_out_of_turn(&self, context: &Context<'_>, fired: Pending) -> bool {
+        self.pending.iter().any(|(id, other)| {
+            *other < fired
+                && other.scheduled_at < self.known_to_leader
+                && context.scheduled(*id) == Some(other.due)
+        })
     }
 
     /// Whether the command with this number is one that the service refuses.
@@ -253,7 +298,7 @@ impl Service for Ledger {
         reply.write(&(self.entries.len() as u64).to_le_bytes())?;
         reply.write(&vec![number as u8; Self::padding(number, self.padding_bytes)])?;
         if self.publishes {
-            let message = Self::message(self.entries.len(), number);
+            let message = Self::message(self.entries.len(), number, self.has_long_messages);
             context.publish(Self::ALL, &message)?;
             context.publish(Self::private(number), &message)?;
         }
@@ -265,12 +310,18 @@ impl Service for Ledger {
         }
         if Self::refuses(number) { Err(REFUSED) } else { Ok(()) }
     }
-    /// Emits an event, and records a violation unless the timer is pending and due.
+    /// Emits an event, and records a violation unless the timer is pending, due and next.
     fn timer(&mut self, context: &Context<'_>, id: u64) -> Result<(), Rejection> {
         context.emit(&id.to_le_bytes())?;
-        match self.pending.remove(&id) {
-            Some(due) if due <= context.time => {}
-            _ => self.wrong = self.wrong.or(Some((id, context.time))),
+        if self.publishes && context.sequence.0.is_multiple_of(TIMER_FAILS_EVERY) {
+            // It is no message of a command, so a subscriber that gets it reports that.
+            context.publish(Self::ALL, b"failed timer")?;
+            return Err(REFUSED);
+        }
+        let timer = self.pending.remove(&id);
+        self.known_to_leader = self.known_to_leader.max(timer.map_or(0, |it| it.scheduled_at));
+        if timer.is_none_or(|it| it.due > context.time || self.is_out_of_turn(context, it)) {
+            self.wrong = self.wrong.or(Some((id, context.time)));
         }
         self.fired += 1;
         self.hash = Fingerprint::new(self.hash).word(id).word(context.time.0).finish();
@@ -293,7 +344,7 @@ impl Service for Ledger {
             self.results.iter().try_for_each(|number| write_words(writer, &[*number]))?;
         }
         write_words(writer, &[self.fired, self.pending.len() as u64])?;
-        self.pending.iter().try_for_each(|(id, due)| write_words(writer, &[*id, due.0]))?;
+        self.pending.iter().try_for_each(|(id, it)| write_words(writer, &[*id, it.due.0]))?;
         self.counterparties.iter().try_for_each(|it| it.write(writer))?;
         writer.write_all(&vec![self.hash as u8; self.ballast_bytes])
     }
@@ -313,13 +364,14 @@ impl Service for Ledger {
         let mut pending = BTreeMap::new();
         for _ in 0..pending_count {
             let [id, due] = read_words(reader)?;
-            pending.insert(id, Timestamp(due));
+            pending.insert(id, Pending { due: Timestamp(due), scheduled_at: 0 });
         }
         self.counterparties.iter_mut().try_for_each(|it| it.read(reader))?;
         let mut ballast = vec![0; self.ballast_bytes];
         reader.read_exact(&mut ballast)?;
         let before = core::mem::take(self);
         *self = Self { entries, hash, pending, fired, wrong: None, results, inherited, ..before };
+        self.known_to_leader = 0;
         self.begin();
         Ok(())
     }

@@ -7,7 +7,7 @@ use crate::world::plan::Plan;
 use crate::world::wire::SimNetwork;
 use quorate_base::frame::Kind;
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{ClientSequence, Generation, Nanos, Timestamp};
+use quorate_base::types::{ClientSequence, Generation, Nanos, SessionId, Timestamp};
 use quorate_client::{
     Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, CommandRange, Gateway,
     Outcome, Refusal, Request, Safeguards, SeenHistory, SessionEvent, SessionKey, SessionOptions,
@@ -19,6 +19,12 @@ impl Plan {
     /// Whether this client's session goes through a gateway.
     pub(crate) fn has_gateway(&self, client: usize) -> bool {
         self.uses(Feature::Gateway) && client + 1 == self.clients
+    }
+
+    /// Whether this client waits for the confirmation of a close, also without a name.
+    pub(crate) fn confirms_closes(&self, client: usize) -> bool {
+        let is_able = !self.has_gateway(client) && !self.is_old_client(client);
+        self.uses(Feature::Closes) && is_able && self.chance("confirmed-closes", 30)
     }
 
     /// Each of a gateway's safeguards must be enough alone. Envelopes without an owner stand for a
@@ -55,10 +61,35 @@ pub(crate) struct Carried {
     answered: u64,
     /// Another client has taken the checked session.
     replaced: bool,
+    /// Why the checked session has ended.
+    cause: Option<CloseCause>,
     /// An earlier client of the checked session, which sends until it is replaced.
-    earlier: Option<SessionKey>,
+    earlier: Option<Earlier>,
     /// The checked session's lost commands, until they are taken.
     lost: Option<CommandRange>,
+}
+
+struct Earlier {
+    key: SessionKey,
+    session: SessionId,
+    id: u64,
+    /// How it has ended, until the session checker has seen that.
+    end: Option<Noted>,
+}
+
+impl Earlier {
+    /// Returns whether the event is for this client.
+    fn takes(&mut self, key: SessionKey, event: &SessionEvent<'_>) -> bool {
+        let end = match event {
+            _ if key != self.key => return false,
+            SessionEvent::Replaced => Noted::Replaced,
+            SessionEvent::Closed(CloseCause::SessionLost) => Noted::SessionLost,
+            _ => return true,
+        };
+        // A client that is replaced then also hears that its session is lost.
+        self.end.get_or_insert(end);
+        true
+    }
 }
 
 impl Carried {
@@ -71,11 +102,14 @@ impl Carried {
             Entry::Open | Entry::Resume(_) => false,
         };
         let stays = is_own && self.gateway.state(self.own) == Some(ClientState::Open);
-        for key in self.earlier.take().into_iter().chain((!stays).then_some(self.own)) {
+        let abandoned = self.earlier.take().map(|earlier| earlier.key);
+        for key in abandoned.into_iter().chain((!stays).then_some(self.own)) {
             self.gateway.abandon(key);
         }
-        self.earlier = stays.then_some(self.own);
+        let held = self.gateway.session(self.own).zip(self.gateway.id(self.own)).filter(|_| stays);
+        self.earlier = held.map(|(session, id)| Earlier { key: self.own, session, id, end: None });
         self.replaced = false;
+        self.cause = None;
         let mut options = self.options.clone();
         match entry {
             Entry::Open => {}
@@ -86,21 +120,19 @@ impl Carried {
         self.own = self.gateway.open_with(options, prover).expect("the name is empty");
     }
 
-    /// Lets the earlier client send a command that the service refuses.
-    pub(crate) fn send_as_earlier(&mut self) -> Option<Note> {
-        let key = self.earlier?;
-        let (session, client) = (self.gateway.session(key)?, self.gateway.id(key)?);
-        let number = self.gateway.send(key, &[]).ok()?.0;
-        Some(Note {
-            session,
-            client,
-            what: Noted::Sent { number, hash: command_hash(Kind::Command, &[]) },
-        })
+    /// Lets the earlier client send a command that the service refuses, or report how it has ended.
+    pub(crate) fn step_earlier(&mut self) -> Option<Note> {
+        let earlier = self.earlier.as_mut()?;
+        let what = earlier.end.take().or_else(|| {
+            let number = self.gateway.send(earlier.key, &[]).ok()?.0;
+            Some(Noted::Sent { number, hash: command_hash(Kind::Command, &[]) })
+        })?;
+        Some(Note { session: earlier.session, client: earlier.id, what })
     }
 
     fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Answer<'_>)) {
         self.gateway.poll(now, |key, event| match event {
-            _ if Some(key) == self.earlier => {}
+            _ if self.earlier.as_mut().is_some_and(|earlier| earlier.takes(key, &event)) => {}
             SessionEvent::Answer(answer) if key == self.own => handler(answer),
             SessionEvent::Answer(Answer { request, outcome, .. }) => {
                 self.answered += 1;
@@ -112,6 +144,7 @@ impl Carried {
                 assert!(expected.contains(&outcome), "the neighbour's command was {outcome}");
             }
             SessionEvent::Replaced => self.replaced = true,
+            SessionEvent::Closed(cause) if key == self.own => self.cause = Some(cause),
             SessionEvent::CommandsLost(range) if key == self.own => self.lost = Some(range),
             _ => {}
         });
@@ -158,6 +191,7 @@ impl Library {
                 neighbour,
                 answered: 0,
                 replaced: false,
+                cause: None,
                 earlier: None,
                 lost: None,
             }));
@@ -259,11 +293,20 @@ impl Library {
         }
     }
 
+    /// Makes a close wait until the cluster has applied it.
+    pub(crate) fn confirm_close(&mut self) {
+        if let Self::Direct(client) = self {
+            client.confirm_close();
+        }
+    }
+
     pub(crate) fn state(&self) -> ClientState {
         match self {
             Self::Direct(client) => client.state(),
             Self::Carried(it) => {
-                it.gateway.state(it.own).unwrap_or(ClientState::Closed(CloseCause::SessionLost))
+                // The gateway forgets a session that has ended. One that it has refused has no cause.
+                let ended = ClientState::Closed(it.cause.unwrap_or(CloseCause::GaveUp));
+                it.gateway.state(it.own).unwrap_or(ended)
             }
         }
     }

@@ -10,6 +10,8 @@ use quorate_machine::session::{SessionLimits, StateLimits};
 pub(crate) const CLIENTS_MAX: usize = 10;
 /// The most commands in a batch.
 pub(crate) const BATCH_COMMANDS_MAX: u64 = 4;
+/// From this bit on, a command's number may state its cost in microseconds.
+pub(crate) const STATED_COST_SHIFT: u32 = 40;
 
 const KIB: usize = 1024;
 /// The limit on a reply without its padding. The replies to a whole batch fit.
@@ -26,13 +28,19 @@ const WORK_NS_MAX: u64 = 3 * Nanos::SECOND;
 pub(crate) struct Load {
     /// By client: the service's time for each of its commands, ns.
     pub(crate) cost_ns: [u64; CLIENTS_MAX],
+    /// Each command takes the time that its number states instead. No seed sets it.
+    pub(crate) states_costs: bool,
     /// The core reads its clock after every entry.
     pub(crate) times_each_entry: bool,
     /// A reply or an answer has fewer bytes of padding than this.
     pub(crate) padding_bytes: usize,
     /// The event handler's time for one event during the faults, ns.
     pub(crate) handler_ns: u64,
+    /// The events of every command, or 0 if only some commands emit one.
+    pub(crate) event_burst: u64,
     pub(crate) sessions_max: usize,
+    pub(crate) identity_sessions_max: Option<u16>,
+    pub(crate) anonymous_sessions_max: Option<u16>,
     pub(crate) reply_bytes_total: usize,
     pub(crate) session_reply_bytes: usize,
     pub(crate) timers_max: usize,
@@ -49,10 +57,14 @@ impl Default for Load {
         let limits = StateLimits::default();
         Self {
             cost_ns: [0; CLIENTS_MAX],
+            states_costs: false,
             times_each_entry: true,
             padding_bytes: 0,
             handler_ns: 0,
+            event_burst: 0,
             sessions_max: 32,
+            identity_sessions_max: None,
+            anonymous_sessions_max: None,
             reply_bytes_total: 64 * KIB,
             session_reply_bytes: 16 * KIB,
             timers_max: limits.timers_max,
@@ -108,6 +120,15 @@ impl Plan {
             timers_max: load.timers_max,
             events_max: load.events_max,
         }
+    }
+
+    /// The window of this client's gateway, if it is so small that a few commands fill it, or even one.
+    pub(crate) fn gateway_window_bytes(&self, client: usize) -> Option<u64> {
+        let is_small = self.has_gateway(client)
+            && (self.uses(Feature::LongCommands) || self.uses(Feature::SmallMemory))
+            && !self.uses(Feature::LargeAnswers)
+            && self.chance("small-gateway-window", 75);
+        is_small.then(|| self.pick("gateway-window", &[1, 2, 8]) * KIB as u64)
     }
 
     /// Whether a fault may leave one more session behind, after the clients have started `sessions`.
@@ -185,11 +206,19 @@ impl Plan {
         let choices: &[u64] =
             if self.is_scripted() { &[500] } else { &[500, 5_000, 50_000, 1_500_000] };
         self.load.handler_ns = self.pick("handler-time", choices) * Nanos::MICROSECOND;
+        // The smallest queue would take one command at a time, and the largest would seldom fill.
+        let may_burst = (16..=64).contains(&self.load.events_max) && !self.is_scripted();
+        if may_burst && self.chance("event-bursts", 75) {
+            self.load.event_burst = 5;
+        }
     }
 
     /// Every client and a gateway's second session fit, but few sessions that are left behind.
     pub(crate) fn set_up_few_sessions(&mut self) {
         self.load.sessions_max = self.clients + self.pick("spare-sessions", &[2, 4]);
+        self.load.identity_sessions_max = Some(self.pick("identity-sessions", &[1, 2, 2]));
+        // With two spare places, the table is full first.
+        self.load.anonymous_sessions_max = Some(self.clients as u16 + 3);
         self.shorten_session_timeout();
     }
 

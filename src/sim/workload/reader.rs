@@ -47,8 +47,23 @@ pub(crate) struct Read {
     pub(crate) reported: Option<(u64, u64)>,
 }
 
+/// Makes a reader ask only one node, and only for its newest state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Probe {
+    pub(crate) node: usize,
+    pub(crate) wait_ns: u64,
+    pub(crate) is_answered: bool,
+}
+
+impl Probe {
+    const fn demand(self) -> ReadConsistency {
+        ReadConsistency { within_ns: 0, at_least: Sequence(0), wait_ns: self.wait_ns }
+    }
+}
+
 /// A client that makes only local reads.
 pub(crate) struct SimReader {
+    pub(crate) probe: Option<Probe>,
     pub(crate) clock: Clock,
     pub(crate) port: SharedPort,
     library: Reader<SimNetwork>,
@@ -67,6 +82,7 @@ impl SimReader {
         let network =
             SimNetwork::new(Endpoint::Client(number), plan, Rc::clone(&port), guard(plan, 0));
         Self {
+            probe: None,
             clock,
             port,
             library: Reader::new(GROUP, seed, network),
@@ -76,6 +92,11 @@ impl SimReader {
             next_at: Nanos(0),
             wake_at: Nanos(0),
         }
+    }
+
+    pub(crate) const fn set_probe(&mut self, now: Nanos, probe: Option<Probe>) {
+        self.probe = probe;
+        self.next_at = now;
     }
 
     /// Runs one step and returns the finished reads. `lives` has each node's process instance, and
@@ -103,8 +124,15 @@ impl SimReader {
             }
             ended.push(read);
         });
+        if let Some(probe) = &mut self.probe {
+            probe.is_answered |= ended.iter().any(|Read { asked, outcome, .. }| {
+                let is_probe = asked.node == probe.node && asked.demand == probe.demand();
+                is_probe && *outcome == ReadOutcome::Answered
+            });
+        }
         if now >= self.next_at {
-            self.next_at = now.plus(self.random.below(4 * plan.think_ns) + 1);
+            let gap_ns = self.random.below(4 * plan.think_ns) + 1;
+            self.next_at = now.plus(self.probe.map_or(gap_ns, |probe| probe.wait_ns));
             self.ask(now, plan, lives, wrote);
         }
         self.wake_at = self.clock.world(self.library.deadline()).min(self.next_at);
@@ -115,12 +143,14 @@ impl SimReader {
         let node = self.random.below(plan.nodes as u64) as usize;
         let kind = self.random.below(5);
         let (within, wait_ns) = (self.random.below(WITHIN_NS), self.random.below(WAIT_NS));
-        let wrote = wrote.filter(|_| kind < 2);
+        let wrote = wrote.filter(|_| kind < 2 && self.probe.is_none());
         let demand = ReadConsistency {
             within_ns: [0, u64::MAX, u64::MAX, within, 0][kind as usize],
             at_least: wrote.map_or(Sequence(0), |(entry, _)| entry),
             wait_ns: if kind == 2 { 0 } else { wait_ns },
         };
+        let node = self.probe.map_or(node, |probe| probe.node);
+        let demand = self.probe.map_or(demand, Probe::demand);
         let life = lives[node];
         let before = self.seen[node];
         let before = if before.0 == life { before.1 } else { (Sequence(0), 0) };

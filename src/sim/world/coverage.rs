@@ -22,6 +22,7 @@ pub const STATES: &[&str] = &[
     "resolved-later",
     "session-taken-over",
     "client-replaced",
+    "client-replayed",
     "command-mismatch",
     "command-expired",
     "stopped-inside-run",
@@ -76,6 +77,7 @@ pub const STATES: &[&str] = &[
     "group-not-stopped",
     "entry-skipped",
     "skip-refused",
+    "restored-over-skip",
     "apply-resumed",
     "intake-slowed",
     "old-release-excluded",
@@ -83,6 +85,7 @@ pub const STATES: &[&str] = &[
     "failback",
     "durability-raised",
     "bad-disk-left",
+    "served-on-tight-disk",
     "rotation-finished",
     "rotation-restarted",
     "rotation-aborted",
@@ -119,6 +122,7 @@ pub const STATES: &[&str] = &[
     "local-fresh",
     "local-too-stale",
     "local-behind",
+    "local-fresh-everywhere",
 ];
 
 /// Faults and states that short runs cannot reach.

@@ -4,6 +4,7 @@
 //!
 //! * `keyed`: no process accepts a datagram with a wrong MAC. It never accepts a peer's datagram twice,
 //!   or one from an older process instance than it has already heard.
+//! * `keyed`: a host that has not offered AEGIS never signs with it, and has no client channel with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -11,9 +12,10 @@ use std::rc::Rc;
 use zerocopy::FromBytes;
 
 use super::plan::Plan;
-use super::wire::Port;
+use super::wire::{Endpoint, Port};
 use crate::features::Feature;
 use crate::host::machine::GROUP;
+use quorate_base::prng::Prng;
 use quorate_transport::auth::authenticator::{Authenticator, ControlMac};
 use quorate_transport::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
 use quorate_transport::stream::datagram::{DatagramHeader, parse};
@@ -24,13 +26,35 @@ const INSTANCE_DATAGRAMS_LOG2: u32 = 40;
 /// Whether a datagram parses, belongs to this group, and has a valid MAC or none.
 pub(crate) fn is_whole(bytes: &[u8], at: &Port) -> bool {
     parse(bytes, GROUP).is_ok_and(|(header, ..)| {
-        header.key_id == 0 || has_valid_mac(&at.keys(), KeyKind::of(header), header.key_id, bytes)
+        header.key_id == 0 || has_valid_mac(&at.keys(), Claim::of(header), bytes)
     })
 }
 
-fn has_valid_mac(keys: &Keyring, kind: KeyKind, id: u8, bytes: &[u8]) -> bool {
+/// The key and the algorithm that a datagram names for its MAC.
+#[derive(Clone, Copy, Debug)]
+struct Claim {
+    kind: KeyKind,
+    id: u8,
+    has_aegis: bool,
+}
+
+impl Claim {
+    fn of(header: &DatagramHeader) -> Self {
+        Self { kind: KeyKind::of(header), id: header.key_id, has_aegis: header.has_aegis() }
+    }
+}
+
+fn has_valid_mac(keys: &Keyring, claim: Claim, bytes: &[u8]) -> bool {
     let (signed, tag) = bytes.split_at(bytes.len() - TAG_BYTES);
-    keys.find(kind, id).is_some_and(|key| key.tag(&[signed]).to_le_bytes() == tag)
+    let mac = |key: &Key| key.mac(claim.has_aegis, core::iter::once(signed));
+    keys.find(claim.kind, claim.id).is_some_and(|key| mac(key).to_le_bytes() == tag)
+}
+
+/// Whether a host computes AEGIS quickly, as seven in eight do. The real processor must not decide that.
+pub(crate) fn offers_aegis(plan: &Plan, host: Endpoint) -> bool {
+    let is_old = matches!(host, Endpoint::Client(client) if plan.is_old_client(client));
+    let mut random = Prng::new(plan.seed ^ u64::from(host.address().port()) << 48);
+    plan.uses(Feature::Keys) && !is_old && random.below(8) != 0
 }
 
 /// The key file with which every node and client begins.
@@ -70,18 +94,27 @@ impl Witness {
         if header.key_id == 0 {
             return;
         }
-        let kind = KeyKind::of(header);
-        self.tag(keys, kind, header.key_id, bytes);
-        if kind == KeyKind::Group {
+        let claim = Claim::of(header);
+        self.tag(keys, claim, bytes);
+        if claim.kind == KeyKind::Group {
             let DatagramHeader { node, counter, .. } = *header;
             self.number(node.get(), counter.get());
+        }
+    }
+
+    /// Audits a datagram that a host sends or accepts although it is slow at AEGIS. Only the log may reach such a
+    /// member, until the leader has its status.
+    pub(crate) fn at_slow_host(&mut self, header: &DatagramHeader, is_sent: bool) {
+        if header.has_aegis() && (is_sent || KeyKind::of(header) == KeyKind::Client) {
+            self.wrong =
+                Some(format!("a host that has not offered AEGIS must compute it for {header:?}"));
         }
     }
 
     /// Audits an accepted control datagram.
     pub(crate) fn control_datagram(&mut self, bytes: &[u8], keys: Option<&Keyring>) {
         let Ok((_, behind)) = ControlMac::ref_from_suffix(bytes) else { return };
-        self.tag(keys, KeyKind::Group, behind.key_id, bytes);
+        self.tag(keys, Claim { kind: KeyKind::Group, id: behind.key_id, has_aegis: false }, bytes);
         self.number(behind.node.get(), behind.counter.get());
     }
 
@@ -90,9 +123,9 @@ impl Witness {
         self.wrong.take()
     }
 
-    fn tag(&mut self, keys: Option<&Keyring>, kind: KeyKind, id: u8, bytes: &[u8]) {
-        if !keys.is_some_and(|keys| has_valid_mac(keys, kind, id, bytes)) {
-            self.wrong = Some(format!("{kind:?} key {id} does not vouch for {bytes:02x?}"));
+    fn tag(&mut self, keys: Option<&Keyring>, claim: Claim, bytes: &[u8]) {
+        if !keys.is_some_and(|keys| has_valid_mac(keys, claim, bytes)) {
+            self.wrong = Some(format!("{claim:?} does not vouch for {bytes:02x?}"));
         }
     }
 

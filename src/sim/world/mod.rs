@@ -1,5 +1,6 @@
 //! The state of one simulated run, its event loop, and datagram delivery.
 
+pub(super) mod actor;
 pub(super) mod agenda;
 pub(super) mod coverage;
 pub(super) mod keyed;
@@ -7,6 +8,7 @@ pub(super) mod narrow;
 pub(super) mod odd_network;
 pub(super) mod paths;
 pub(super) mod plan;
+pub(super) mod tcp;
 pub(super) mod trace;
 pub(super) mod wire;
 
@@ -15,6 +17,7 @@ use std::sync::Arc;
 
 use zerocopy::FromBytes;
 
+use self::actor::Actor;
 use self::agenda::{Agenda, Next, Sleeper};
 use self::coverage::Coverage;
 use self::keyed::is_whole;
@@ -108,6 +111,8 @@ pub(crate) enum Event {
     Takeover(Option<usize>),
     /// This client closes its session, or else a random one leaves.
     Departure(Option<usize>),
+    /// This client dies soon after its start.
+    FailedStart(usize),
     /// Corrupts a file of a running node and schedules the next corruption.
     Rot,
     /// A node receives a hint that the process of another node is gone.
@@ -151,7 +156,7 @@ pub(crate) struct World {
     pub(crate) paths: Paths,
     pub(crate) checks: Checks,
     pub(crate) subscribers: Subscribers,
-    pub(crate) rising_limits: RisingLimits,
+    pub(crate) rising_limits: Actor<RisingLimits>,
     pub(crate) coverage: Coverage,
     pub(crate) pace: Pace,
     pub(crate) trace: Trace,
@@ -159,15 +164,15 @@ pub(crate) struct World {
     /// Bit mask of the nodes that know that the cluster is bootstrapped.
     pub(crate) founders: u32,
     /// The state of the forced-recovery phase, after a permanent quorum loss.
-    pub(crate) lost: Option<Lost>,
+    pub(crate) lost: Option<Actor<Lost>>,
     /// The discards that nodes have made by themselves, if the campaign judges them.
     pub(crate) overwritten: Option<Vec<crate::campaigns::forced::Overwritten>>,
     /// The state of the contention phase, once it has begun.
-    pub(crate) contention: Option<Contention>,
+    pub(crate) contention: Option<Actor<Contention>>,
     /// The state of the group stop phase, once it has begun.
-    pub(crate) group_end: Option<GroupEnd>,
+    pub(crate) group_end: Option<Actor<GroupEnd>>,
     /// The state of the skip phase, once it has begun.
-    pub(crate) skipping: Option<Skipping>,
+    pub(crate) skipping: Option<Actor<Skipping>>,
     agenda: Agenda,
     played: u64,
 }
@@ -256,7 +261,7 @@ impl World {
             paths: Paths::new(plan),
             checks: Checks::new(plan),
             subscribers: Subscribers::new(plan),
-            rising_limits: RisingLimits::default(),
+            rising_limits: Actor::default(),
             coverage: Coverage::default(),
             pace: Pace::default(),
             trace: Trace::new(text),
@@ -331,29 +336,30 @@ impl World {
                 self.strike(&strike);
             }
             Event::RestrictClient(strike) => {
-                self.draw_restriction();
+                self.faults.restrictions.lend().draw_restriction(self);
                 self.strike(&strike);
             }
             Event::PauseClient(strike) => {
-                self.draw_client_pause();
+                self.faults.client_pauses.lend().draw_client_pause(self);
                 self.strike(&strike);
             }
             Event::Strike(strike) => self.strike(&strike),
-            Event::Takeover(owner) => self.claim_session(owner),
-            Event::Departure(closer) => self.depart(closer),
+            Event::Takeover(owner) => self.faults.takeovers.lend().claim_session(self, owner),
+            Event::Departure(closer) => self.faults.departures.lend().depart(self, closer),
+            Event::FailedStart(client) => self.faults.departures.lend().fail_start(self, client),
             Event::Rot => {
                 self.draw_rot();
                 self.rot_running();
-                self.rot_snapshot();
+                return self.rot_snapshot();
             }
-            Event::Hint { node, about } => self.hint_arrives(node, about),
+            Event::Hint { node, about } => self.faults.hints.lend().hint_arrives(self, node, about),
             Event::FalseHints => {
-                self.draw_false_hints();
-                self.give_false_hints();
+                self.faults.hints.lend().draw_false_hints(self);
+                self.faults.hints.lend().give_false_hints(self);
             }
             Event::HostFault => {
-                self.draw_host_fault();
-                self.strike_host();
+                self.faults.host.lend().draw_host_fault(self);
+                self.faults.host.lend().strike_host(self);
             }
             Event::Repair(node) => return self.step_repair(node),
             Event::Story => self.schedule_story(),
@@ -428,7 +434,7 @@ impl World {
             let deliveries =
                 self.paths.draw_deliveries(&mut self.random, &self.plan, (from, to), false);
             for delivery in deliveries.into_iter().flatten() {
-                let queued = self.paths.narrow.queue_datagram(self.now, (from, to), bytes.len());
+                let queued = self.paths.narrow.pass_datagram(self.now, (from, to), bytes.len());
                 let Some(queued_ns) = queued else { continue };
                 let bytes =
                     if delivery.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };
@@ -467,9 +473,7 @@ impl World {
             Endpoint::Node(node)
                 if self.machines.get(node).is_some_and(|m| m.process.is_some()) =>
             {
-                if let Endpoint::Node(from) = from {
-                    self.faults.captured[node].data(from, &bytes);
-                }
+                self.faults.captured[node].arrives(from, &bytes);
                 self.machines[node].port.borrow_mut().arrive(from, Rc::clone(&bytes), &self.plan);
                 if let (Endpoint::Node(from), Some(stamp)) = (from, echo(&bytes))
                     && is_whole(&bytes, &self.machines[node].port.borrow())

@@ -4,6 +4,7 @@ use super::narrow::NarrowLink;
 use super::plan::{MILLION, Plan};
 use super::wire::Endpoint;
 use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 /// The number of active cuts on a path between two nodes, for each kind of traffic.
 #[derive(Clone, Copy, Default)]
@@ -21,6 +22,8 @@ pub(crate) struct Paths {
     /// A firewall drops all catch-up traffic, and nothing else. No seed sets it.
     pub(crate) blocks_catch_up: bool,
     pub(crate) narrow: NarrowLink,
+    /// When the last catch-up frame from each node arrives at each other node.
+    last_frames: Vec<Nanos>,
     calm: bool,
 }
 
@@ -40,6 +43,7 @@ impl Paths {
             clients: vec![0; (plan.clients + plan.askers) * plan.nodes],
             blocks_catch_up: false,
             narrow: NarrowLink::new(plan),
+            last_frames: vec![Nanos(0); plan.nodes * plan.nodes],
             calm: false,
         }
     }
@@ -50,6 +54,17 @@ impl Paths {
         self.clients.fill(0);
         self.blocks_catch_up = false;
         self.calm = true;
+    }
+
+    /// When a catch-up frame arrives, if its own delay ends `at`. As on TCP it overtakes no other frame, except
+    /// in a run with detours, which tests the state machines against any order.
+    pub(crate) fn order_frame(&mut self, plan: &Plan, from: usize, to: usize, at: Nanos) -> Nanos {
+        if plan.detour.0 > 0 {
+            return at;
+        }
+        let last = &mut self.last_frames[from * self.nodes + to];
+        *last = at.max(last.plus(1));
+        *last
     }
 
     /// Cuts the path from one node to another, or undoes one cut.

@@ -10,7 +10,9 @@ use crate::faults::stories::Story;
 use crate::features::{Feature, Features, Overrides};
 use crate::workload::guest::Guest;
 use crate::workload::load::Load;
-use quorate_base::limits::{NODES_MAX, SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
+use quorate_base::limits::{
+    CATCH_UP_BYTES_PER_SECOND_DEFAULT, NODES_MAX, SEGMENT_BYTES_MIN, TERM_STARTS_MAX,
+};
 use quorate_base::link::{Durability, DurabilityLevel};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::prng::Prng;
@@ -105,6 +107,8 @@ pub struct Plan {
     /// The log size that retention keeps and the snapshot interval, in bytes. Twice as much is kept
     /// for a lagging member. 0 disables retention.
     pub retention_bytes: u64,
+    /// The rate limit of a node that serves a catch-up. No seed sets it.
+    pub(crate) catch_up_bytes_per_second: u64,
     /// Whether members are added, removed, promoted and demoted.
     pub members_change: bool,
     /// Whether the nodes form sites, between which the operator switches.
@@ -217,6 +221,7 @@ impl Plan {
             askers: 0,
             stories: Vec::new(),
             retention_bytes: 0,
+            catch_up_bytes_per_second: CATCH_UP_BYTES_PER_SECOND_DEFAULT,
             members_change: false,
             sites: false,
             site_period_ns: Nanos::SECOND,

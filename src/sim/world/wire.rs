@@ -9,11 +9,14 @@ use zerocopy::IntoBytes;
 
 use super::keyed::{Witness, first_keys};
 use super::plan::Plan;
+use crate::check::hellos::Hellos;
+use crate::features::Feature;
+use crate::host::machine::GROUP;
 use quorate_base::types::NodeId;
 use quorate_transport::auth::authenticator::Authenticator;
 use quorate_transport::auth::keys::Keyring;
 use quorate_transport::channel::loans::Lent;
-use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, FLAG_PADS};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, FLAG_PADS, parse};
 use quorate_transport::stream::network::{Destination, Network, PathOptions, Recipients};
 
 /// The most datagrams that one poll returns.
@@ -67,6 +70,7 @@ pub(crate) struct Port {
     pub(crate) overflowed: u64,
     /// Audits the datagrams that the owner accepts.
     pub(crate) witness: Witness,
+    pub(crate) hellos: Hellos,
     /// The owner's key file, once a rotation has changed it. It outlives a crash.
     pub(crate) key_file: Option<Rc<Keyring>>,
 }
@@ -102,6 +106,7 @@ pub(crate) struct SimNetwork {
     own: Endpoint,
     /// Its hellos lose the words that clients before release 0.1.3 leave at 0.
     is_old_client: bool,
+    offers_aegis: bool,
     members: Vec<Endpoint>,
     port: SharedPort,
     guard: Authenticator,
@@ -119,11 +124,15 @@ impl SimNetwork {
     /// The network of the endpoint `own`.
     pub(crate) fn new(own: Endpoint, plan: &Plan, port: SharedPort, guard: Authenticator) -> Self {
         let members = (0..plan.nodes).map(Endpoint::Node).collect();
-        let options = PathOptions::new(DATAGRAM_BYTES, matches!(own, Endpoint::Node(_)));
-        let options = plan.odd_network.is_some().then_some(options);
+        let is_node = matches!(own, Endpoint::Node(_));
+        let is_odd = plan.odd_network.is_some();
+        let options = PathOptions::new(DATAGRAM_BYTES, is_node && is_odd);
+        // With these options, a leader spares a narrow link the data that its member would drop.
+        let options = (is_odd || is_node && plan.uses(Feature::NarrowLink)).then_some(options);
         Self {
             own,
             is_old_client: matches!(own, Endpoint::Client(it) if plan.is_old_client(it)),
+            offers_aegis: super::keyed::offers_aegis(plan, own),
             members,
             port,
             guard,
@@ -169,6 +178,13 @@ impl Network for SimNetwork {
             port.inbox_bytes -= bytes.len();
             if let Some(length) = self.guard.admit(&bytes, |_| false) {
                 port.witness.datagram(&bytes, self.guard.keys());
+                port.hellos.receives(&bytes);
+                if !self.offers_aegis
+                    && self.guard.is_keyed()
+                    && let Ok((header, ..)) = parse(&bytes, GROUP)
+                {
+                    port.witness.at_slow_host(header, false);
+                }
                 let start = self.received.len();
                 self.received.extend_from_slice(&bytes[..length]);
                 self.batch.push((from, start..start + length));
@@ -186,6 +202,10 @@ impl Network for SimNetwork {
         self.send_on_path((Recipients::Destination(to), DATAGRAM_BYTES), header, prefix, bytes);
     }
 
+    fn offers_aegis(&self) -> bool {
+        self.offers_aegis
+    }
+
     fn path_options(&self) -> Option<PathOptions> {
         self.options
     }
@@ -198,6 +218,9 @@ impl Network for SimNetwork {
         bytes: &[u8],
     ) {
         self.reload_keys();
+        if !self.offers_aegis && self.guard.is_keyed() {
+            self.port.borrow_mut().witness.at_slow_host(header, true);
+        }
         let spared = self.options.map_or(0, |_| DATAGRAM_BYTES.saturating_sub(datagram_bytes));
         let room = self.body_bytes(prefix.len()) - spared;
         let count = bytes.len().div_ceil(room).max(1);
@@ -221,6 +244,9 @@ impl Network for SimNetwork {
             }
             let datagram: Rc<[u8]> = self.joined[..].into();
             let mut mailbox = self.port.borrow_mut();
+            if let Endpoint::Node(node) = self.own {
+                mailbox.hellos.sends(node, &datagram);
+            }
             let mut send = |to| mailbox.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
             let members = self.members.iter().copied();
             let among = |nodes: &[NodeId], member: &Endpoint| {

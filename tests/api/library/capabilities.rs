@@ -25,6 +25,7 @@ const LEVELS: [(&str, &str); NEWEST_LEVEL as usize] = [
     ("0.1.5", FINALIZED),
     ("0.1.6", FINALIZED),
     ("0.1.7", FINALIZED),
+    ("0.1.8", FINALIZED),
 ];
 
 fn rows() -> String {

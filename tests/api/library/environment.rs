@@ -59,7 +59,7 @@ fn one_node_keeps_its_log_where_the_program_says() {
 
     assert_eq!(engine.stop(), Ended::Orderly);
     let markers =
-        [3, 4, 5, 6, 7, 8, 9].map(|level| format!("needs-newer-quorate-feature-level-{level}"));
+        [10, 3, 4, 5, 6, 7, 8, 9].map(|level| format!("needs-newer-quorate-feature-level-{level}"));
     let mut names = files(folder.path());
     // These exist only if a command happened to be slow.
     names.retain(|name| !name.starts_with(".slow-"));

@@ -146,6 +146,7 @@ const RUNBOOKS: &[(&str, &[u16])] = &[
     ("QuorateDiskUnusable", &[1108, 1161, 1163, 1165]),
     ("QuorateRetentionFailing", &[1151, 1152]),
     ("QuorateSnapshotFailing", &[1132]),
+    ("QuorateSnapshotNotStored", &[1157]),
     ("QuorateCorruption", &[1131, 1170, 1176]),
     ("QuorateSiteSwitchStalled", &[1462]),
     ("QuorateOutputFailing", &[1320, 1321, 1322, 1326]),

@@ -5,9 +5,9 @@ use quorate::testing::{Harness, HarnessError, Rejected};
 use quorate::typed::UNKNOWN_MESSAGE;
 use quorate::{CloseReason, Rejection, SessionId};
 
-use super::venue::Command::{Announce, Echo, Emit, Place};
+use super::venue::Command::{Announce, Echo, Emit, EmitAfter, Place};
 use super::venue::Report::{Expired, Left, Placed, Refused};
-use super::venue::{ANNOUNCEMENTS, FEED, Report, Venue};
+use super::venue::{ANNOUNCEMENTS, EMISSIONS, FEED, Report, Venue};
 use crate::{first, second};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -69,6 +69,27 @@ fn engine_limits_apply() {
     assert_eq!(echo(100_000).unwrap().len(), 1_000_000);
     assert!(matches!(echo(110_000), Err(Rejected::Code(Rejection::REPLY_TOO_LONG, _))));
     assert!(matches!(echo(1 << 20), Err(Rejected::NotSent(_))));
+}
+
+#[test]
+fn raised_event_queue_is_at_least_that_of_a_cluster() {
+    let (mut venue, alice) = open();
+    venue.raise_limit("events_max", 70_000);
+    venue.execute(alice, &Emit(70_001)).unwrap();
+}
+
+#[test]
+fn timer_that_finds_the_event_queue_full_keeps_its_place() {
+    let (mut venue, alice) = open();
+    venue.execute_batch(alice, &[EmitAfter(1000), Place(1001), Emit(65_535)]).unwrap();
+    let id = EMISSIONS + 1000;
+    let due = venue.scheduled(id);
+    let full = HarnessError::TimerRejected { id, rejection: Rejection::EVENTS_FULL };
+    assert_eq!(venue.advance(DAY), Err(full));
+    assert_eq!(venue.scheduled(id), due);
+    venue.take_events();
+    venue.advance(Duration::ZERO).unwrap();
+    assert_eq!((venue.take_events(), venue.state().orders.len()), (vec![id], 1));
 }
 
 #[test]

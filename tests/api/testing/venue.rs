@@ -13,6 +13,8 @@ pub(super) enum Command {
     Echo(String),
     /// Emits this many events.
     Emit(u64),
+    /// Schedules a timer that emits its id after this many milliseconds.
+    EmitAfter(u64),
 }
 
 #[derive(Serialize, Deserialize, Debug, PartialEq)]
@@ -25,6 +27,8 @@ pub(super) enum Report {
 
 /// Timer ids from here on are announcements.
 pub(super) const ANNOUNCEMENTS: u64 = 1 << 32;
+/// Timer ids from here on emit an event instead.
+pub(super) const EMISSIONS: u64 = 1 << 33;
 
 state! {
     pub(super) struct Venue {
@@ -62,6 +66,9 @@ impl Machine for Venue {
                     cx.emit(&event);
                 }
             }
+            Command::EmitAfter(millis) => {
+                cx.schedule(EMISSIONS + millis, Duration::from_millis(millis));
+            }
             Command::Announce(bytes) => {
                 cx.schedule(ANNOUNCEMENTS + bytes, Duration::from_secs(3600));
             }
@@ -72,6 +79,9 @@ impl Machine for Venue {
 
     fn timer(&mut self, cx: &mut Cx<'_, Self>, id: u64) {
         match id.checked_sub(ANNOUNCEMENTS) {
+            Some(_) if id >= EMISSIONS => {
+                cx.emit(&id);
+            }
             Some(0) => cx.schedule(id, Duration::ZERO),
             Some(bytes) => cx.publish(StreamName::public("news"), &"x".repeat(bytes as usize)),
             None => {

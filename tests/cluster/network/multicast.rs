@@ -11,7 +11,10 @@ fn wait_for_transports(group: &mut Group, expected: [&str; 2]) {
 }
 
 /// Bytes that the leader sends per byte of command. Replies to the client account for one.
-/// On a busy host, repairs can add almost another, so only a load without any counts.
+///
+/// Only a load without repairs counts. The leader probes a member that pauses with unicast heartbeats.
+/// That member then reads them before the log that waits in its multicast socket, and asks for that
+/// log again. This can add a whole copy although nothing was lost.
 fn copies_sent(group: &mut Group) -> u64 {
     let unrepaired = (0..10).find_map(|_| {
         let repairs = group.word(0, "repairs_sent");

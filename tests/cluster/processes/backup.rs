@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Instant;
@@ -480,7 +481,7 @@ fn backup_keeps_older_releases_out_when_only_its_snapshots_show_the_feature_leve
     backup(&group, 0, &to);
     let text = fs::read_to_string(to.join("backup.manifest")).unwrap();
     assert!(Manifest::decode(text.as_bytes()).unwrap().first.0 > 0, "{text}");
-    assert!(text.starts_with("quorate backup 8\n"), "{text}");
+    assert!(text.starts_with("quorate backup 9\n"), "{text}");
     group.stop_all();
 }
 
@@ -520,6 +521,21 @@ fn a_backup_that_is_killed_leaves_nothing_that_looks_like_one() {
     backup(&group, 0, &to);
     assert!(!partial(&to).exists());
     assert_good(&to);
+    group.stop_all();
+}
+
+#[test]
+fn terminated_backup_removes_its_files_and_ends_by_the_signal() {
+    let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
+    let mut caller = group.client("load");
+    grow(&mut group, &mut caller, 6);
+    group.settle();
+    let to = group.path().join("backup");
+    let mut process = slow_backup(&group, 0, &to);
+    wait("something is copied", || partial(&to).join("0000000000000000.qlog").exists());
+    crate::group::send_signal(process.id(), "TERM");
+    assert_eq!(process.wait().unwrap().signal(), Some(15));
+    assert!(!to.exists() && !partial(&to).exists());
     group.stop_all();
 }
 

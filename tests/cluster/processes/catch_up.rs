@@ -315,6 +315,8 @@ fn strangers_garbage_and_half_open_connections_are_refused_and_counted() {
     // Many that say nothing: no more than a few are kept, and those not for long.
     let silent: Vec<_> = (0..100).map(|_| dial(&[])).collect();
     group.wait("the others are turned away", || refused(&group, "too_many") >= 60);
+    ended(dial(&header(9, 32, 1)));
+    assert_eq!(refused(&group, "version"), 2, "a further connection is still read");
     group.wait("the silent are told off", || {
         refused(&group, "too_many") + refused(&group, "timed_out") >= 100
     });

@@ -29,7 +29,7 @@ const SETTINGS: &[&str] = &[
 ];
 
 /// Runs the current test again where it may mount; returns whether this is that run.
-fn has_mounts() -> bool {
+pub(super) fn has_mounts() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
@@ -62,7 +62,11 @@ fn has_mounts() -> bool {
 
 /// A group with a small disk for each node.
 fn on_small_disks(nodes: u16) -> Group {
-    let group = Group::found(nodes, "echo", &[SMALL, SETTINGS].concat());
+    on_small_disks_with(nodes, &[])
+}
+
+pub(super) fn on_small_disks_with(nodes: u16, set: &[&str]) -> Group {
+    let group = Group::found(nodes, "echo", &[SMALL, SETTINGS, set].concat());
     for node in 0..usize::from(nodes) {
         fs::create_dir_all(group.data(node)).unwrap();
         let size = format!("size={DISK_BYTES}");

@@ -315,10 +315,12 @@ fn who_proves_nothing_is_refused() {
     }
     assert!(site.group.events_with(lead, "Q-1149") >= 1, "{}", site.group.events(lead));
     // Bytes that are no TLS, and none at all.
+    let silent: Vec<_> = (0..64).map(|_| TcpStream::connect(site.door(lead)).unwrap()).collect();
+    // These fill the listener. Once they count as idle, it reads a further connection.
+    thread::sleep(Duration::from_secs(1));
     let mut garbage = TcpStream::connect(site.door(lead)).unwrap();
     garbage.write_all(&[0xFF; 4096]).unwrap();
-    let silent = TcpStream::connect(site.door(lead)).unwrap();
-    for mut stream in [garbage, silent] {
+    for mut stream in silent.into_iter().chain([garbage]) {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut rest = Vec::new();
         // Reset or ended: both are an end.

@@ -107,6 +107,74 @@ fn a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing() {
     assert_eq!(members.len(), 5, "the one before is still told of: {members:#?}");
 }
 
+/// The leader keeps its term through a refusal to remove or demote it.
+fn leader_is_refused(group: &mut Group, why: &str) -> usize {
+    group.settle();
+    let lead = leader(group);
+    let term = group.status(lead).unwrap()["term"].clone();
+    for action in ["remove", "demote"] {
+        refused(group, lead, &[action, &lead.to_string()], why);
+    }
+    let status = group.status(lead).unwrap();
+    assert_eq!((&status["term"], &status["role"]), (&term, &"leader".into()));
+    lead
+}
+
+#[test]
+fn leader_without_a_certificate_is_removed_through_its_successor() {
+    let group = Group::found_with(3, "echo", &[SMALL, CALM].concat(), |init, _| {
+        init.args(["--nodes", "3", "--no-keys"]);
+        Vec::new()
+    });
+    let mut group = group.start_all();
+    let first = leader_is_refused(&mut group, "run `quorate step-down`");
+    let output = group.run(first, "step-down", &[]);
+    assert!(output.status.success(), "{}", err(&output));
+    let next = leader(&mut group);
+    change(&group, next, &["remove", &first.to_string()]);
+}
+
+#[test]
+fn leader_whose_vote_is_needed_does_not_hand_over() {
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let lead = leader(&mut group);
+    let absent = (lead + 1) % 3;
+    group.kill(absent);
+    eventually("the member is unreachable", || {
+        let list = out(&group.run(lead, "members", &[]));
+        if list.contains("UNREACHABLE") { Ok(()) } else { Err(list) }
+    });
+    leader_is_refused(&mut group, "would lose the quorum");
+    change(&group, lead, &["remove", &absent.to_string()]);
+    change(&group, lead, &["solo", &lead.to_string()]);
+    leader_is_refused(&mut group, "is the designated primary");
+}
+
+#[test]
+fn command_that_cannot_write_its_file_changes_nothing() {
+    let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
+    let address = group.free_address();
+    let taken = group.path().join("node-1.toml");
+    std::fs::write(&taken, "").unwrap();
+    let dir = group.path().to_str().unwrap().to_owned();
+    let issued = group.run(0, "identity", &["issue", "alice", "--dir", &dir]);
+    assert!(issued.status.success(), "{}", err(&issued));
+    let entry = group.settle()[0]["sequence"].clone();
+    let keys = group.status(0).unwrap()["keys"]["client"].clone();
+    // Not even root can create a file in /proc.
+    for (subcommand, words, place) in [
+        ("member", ["add", "--data", &address, "--dir", &dir].as_slice(), "node-1.toml"),
+        ("member", &["add", "--data", &address, "--dir", "/proc/new"], "/proc/new"),
+        ("identity", &["issue", "alice", "--replace", "--dir", "/proc"], "/proc"),
+        ("rotate", &["start", "--to", "/proc"], "/proc"),
+    ] {
+        let output = group.run(0, subcommand, words);
+        assert!(!output.status.success() && err(&output).contains(place), "{}", err(&output));
+        let status = &group.settle()[0];
+        assert_eq!((&status["sequence"], &status["keys"]["client"]), (&entry, &keys), "{words:?}");
+    }
+}
+
 #[test]
 fn nobody_leaves_while_no_quorum_can_say_so() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());

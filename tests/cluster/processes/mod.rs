@@ -4,6 +4,7 @@ mod agreement;
 mod backup;
 mod bad_input;
 mod bootstrap;
+mod bulk_writers;
 mod catch_up;
 mod certificates;
 mod clients;

@@ -96,10 +96,11 @@ fn rotation_starts_again_and_is_aborted_under_load() {
 fn node_with_an_old_key_file_gets_the_new_one() {
     with_own_key_file()
         .shell(
-            "put_back() { crash 2; cp first.key own.key; start 2; settle 0 1 2; cmp group.key own.key; }
-            quorate rotate start --to new-files; put_back; reports 2 Q-1343
+            "put_back() { crash 2; cp first.key own.key; start 2; settle 0 1 2; eventually cmp group.key own.key; }
+            # A member that has not heard the node's last step may offer it the rotation before it asks for the file.
+            quorate rotate start --to new-files; put_back
             unload; load --set keys.file=new-files/client.key; progress
-            quorate rotate finish; put_back; head -n 2 first.key > old.key; absent old.key own.key
+            quorate rotate finish; put_back; reports 2 Q-1343; head -n 2 first.key > old.key; absent old.key own.key
             # A rebuilt host has no data either.
             crash 2; rm -r \"$(head -n 1 node-2/hot.path)\" node-2; cp first.key own.key
             start 2; settle 2; cmp group.key own.key",

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use quorate::io::clock::wall_time;
 use quorate::types::Nanos;
 
-use crate::group::{Group, SMALL, out, quorate};
+use crate::group::{Group, SMALL, err, out, quorate};
+use crate::services::forced::{commit, succeeds};
 
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
 
@@ -30,12 +32,17 @@ fn days_ahead(group: &Group, node: usize) -> u64 {
     (last["timestamp"].as_u64().unwrap() + DAY_NS / 2 - wall_time().0) / DAY_NS
 }
 
-fn start_node(group: &mut Group, node: usize, library: &Path) {
+/// The program, with the clock of `node`.
+fn with_clock(group: &Group, node: usize, library: &Path) -> Command {
     let mut command = quorate();
     command.env("LD_PRELOAD", library);
     command.env("FAKETIME_TIMESTAMP_FILE", group.path().join(format!("clock-{node}")));
     command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-    group.start_node_as(node, command, &[]);
+    command
+}
+
+fn start_node(group: &mut Group, node: usize, library: &Path) {
+    group.start_node_as(node, with_clock(group, node, library), &[]);
 }
 
 /// Three nodes whose clocks can be set. `None` without libfaketime.
@@ -99,4 +106,25 @@ fn only_a_majority_of_clocks_moves_cluster_time() {
     group.wait_for_event(leader, "Q-1252");
     assert!(group.status(leader).unwrap()["clock"]["cluster_time_ahead_ms"].is_u64());
     caller.assert_all_applied();
+}
+
+#[test]
+fn plan_from_a_fast_clock_does_not_give_up_the_serving_history() {
+    let Some((mut group, library)) = start("echo", SMALL) else { return };
+    commit(&group, 1);
+    group.settle();
+    let backup = group.path().join("backup");
+    succeeds(&group, 0, "backup", &["--to", backup.to_str().unwrap()]);
+    group.stop_all();
+    set_clock(&group, 1, "+1h");
+    let mut recover = with_clock(&group, 1, &library);
+    recover.args(["recover", "--yes", "--config"]).arg(&group.nodes[1].file);
+    let recovered = recover.arg("--from").arg(&backup).output().unwrap();
+    assert!(recovered.status.success(), "{}", err(&recovered));
+    group.start_node(0);
+    group.start_node(2);
+    commit(&group, 3);
+    group.settle();
+    let plan = out(&group.run(1, "rejoin", &[]));
+    assert!(plan.contains("has up to 3 commands") && !plan.contains("given up"), "{plan}");
 }

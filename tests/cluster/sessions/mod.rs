@@ -5,5 +5,6 @@ mod deadlines;
 mod diverged;
 mod gateway;
 mod names;
+mod quotas;
 mod repeats;
 mod schema;

@@ -17,3 +17,5 @@ include!("0876a41c.rs.in");
 // This release has made `fix` a default feature, so its list does not mark the items that need it.
 #[cfg(feature = "fix")]
 include!("5247e530.rs.in");
+#[cfg(feature = "fix")]
+include!("4e8f9c9e.rs.in");

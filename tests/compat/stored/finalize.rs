@@ -36,7 +36,7 @@ fn cluster_waits_for_the_operator_and_for_every_member() {
     wait_for_state(group, "not_finalized", 0);
     assert!(succeeded(&group.run(1, "status", &[])).contains("\nupgrade      not finalized"));
     let text = succeeded(&group.run(1, "upgrade status", &[]));
-    assert!(text.starts_with("upgrade not finalized: feature level 4 of 9\n"), "{text}");
+    assert!(text.starts_with("upgrade not finalized: feature level 4 of 10\n"), "{text}");
     assert!(
         text.contains("packing of commands") && text.contains("Run `quorate upgrade"),
         "{text}"
@@ -56,13 +56,13 @@ fn cluster_waits_for_the_operator_and_for_every_member() {
     wait_for_state(group, "not_finalized", 0);
 
     let status = last_json(&succeeded(&group.run(2, "upgrade finalize", &["--json"])));
-    assert_eq!((&status["state"], &status["feature_level"]), (&json!("finalized"), &json!(9)));
+    assert_eq!((&status["state"], &status["feature_level"]), (&json!("finalized"), &json!(10)));
     wait_for_state(group, "finalized", 1);
     assert!(group.events(0).contains(r#""order":"upgrade-finalize""#), "the command is audited");
     for node in 0..3 {
         let events = group.events(node);
         assert!(events.find("Q-1316").unwrap() < events.rfind("Q-1315").unwrap(), "{events}");
-        assert!(group.data(node).join("needs-newer-quorate-finalizing-level-9").exists());
+        assert!(group.data(node).join("needs-newer-quorate-finalizing-level-10").exists());
     }
     succeeded(&group.run(1, "upgrade finalize", &[]));
 }
@@ -111,7 +111,7 @@ fn engine_finalizes_an_upgrade() {
     }
     assert_eq!(before.members[0].release.as_deref(), Some(env!("CARGO_PKG_VERSION")));
     let after = engine.finalize_upgrade(PATIENCE).unwrap();
-    assert_eq!((after.state, after.feature_level), (UpgradeState::Finalized, 9));
+    assert_eq!((after.state, after.feature_level), (UpgradeState::Finalized, 10));
     assert_eq!(after.enables, [""; 0]);
 }
 
@@ -135,9 +135,9 @@ fn cluster_that_an_earlier_release_has_finalized_waits_for_the_operator_again() 
     fs::write(group.data(0).join("needs-newer-quorate-finalizing-level-5"), "").unwrap();
     group.start_node(0);
     group.wait_until("the node leads", |all| all[0]["role"] == "leader");
-    for (name, level, format) in [("before", 5, 4), ("after", 9, 8)] {
+    for (name, level, format) in [("before", 5, 4), ("after", 10, 9)] {
         let text = succeeded(&group.run(0, "upgrade status", &[]));
-        assert!(text.contains(&format!("feature level {level} of 9")), "{text}");
+        assert!(text.contains(&format!("feature level {level} of 10")), "{text}");
         assert!(
             text.contains("strict order") == (level == 5) && !text.contains("FIX schedules"),
             "{text}"
@@ -145,7 +145,7 @@ fn cluster_that_an_earlier_release_has_finalized_waits_for_the_operator_again() 
         succeeded(&group.run(0, "snapshot", &[]));
         let to = group.path().join(name);
         succeeded(&group.run(0, "backup", &["--to", to.to_str().unwrap()]));
-        assert_eq!(to.join("needs-newer-quorate-feature-level-9").exists(), level == 9);
+        assert_eq!(to.join("needs-newer-quorate-feature-level-10").exists(), level == 10);
         let manifest =
             fs::read_to_string(to.join(quorate::journal::backup::MANIFEST_NAME)).unwrap();
         assert!(manifest.lines().next().unwrap().ends_with(&format!(" {format}")), "{manifest}");
@@ -158,6 +158,6 @@ fn new_cluster_has_nothing_to_finalize() {
     let mut group = Group::start(1, "echo", &[]);
     wait_for_state(&mut group, "finalized", 1);
     let printed = succeeded(&group.run(0, "upgrade finalize", &[]));
-    assert_eq!(printed, "upgrade finalized: feature level 9 of 9\n");
+    assert_eq!(printed, "upgrade finalized: feature level 10 of 10\n");
     assert_eq!(group.events_with(0, "Q-1316"), 0);
 }

@@ -8,6 +8,7 @@ mod release_0_1_3;
 mod release_0_1_4;
 mod release_0_1_5;
 mod release_0_1_6;
+mod release_0_1_7;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -54,6 +55,7 @@ impl Fixture {
         let group = Group::of_files(folder, files);
         (0..files.len()).for_each(|node| forget_creation_time(group.data(node)));
         let feature_level = match release {
+            release_0_1_7::RELEASE => 9,
             release_0_1_6::RELEASE => 8,
             release_0_1_5::RELEASE => 7,
             release_0_1_4::RELEASE => 6,
@@ -147,7 +149,7 @@ impl Fixture {
 
     /// Checks the versions of a new state image and backup manifest, before and after finalizing.
     fn assert_formats_stay_until_finalized(mut self, image: u8, format: u32) {
-        for (name, image, format) in [("before", image, format), ("after", 14, 8)] {
+        for (name, image, format) in [("before", image, format), ("after", 15, 9)] {
             self.stdout("snapshot --config node-0.toml");
             self.stdout(&format!("backup --config node-0.toml --to {name}"));
             assert_eq!(self.image_versions(name).last(), Some(&image));

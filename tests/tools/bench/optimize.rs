@@ -20,10 +20,11 @@ echo "$*" >> calls
 case "$1 $2" in
   'metadata '*) echo "{\"target_directory\": \"$PWD/target\"}"; exit ;;
   'pgo --help') exit ;;
-  'pgo build') build=instrumented folder=target/host/release ;;
-  'pgo optimize') build=guided folder=target/host/release ;;
+  'pgo build') build=instrumented folder=target/host-linux-gnu/release ;;
+  'pgo optimize') build=guided folder=target/host-linux-gnu/release ;;
   *) build=plain folder=target/release ;;
 esac
+case "$*" in *' --target '*) folder=target/$(echo "$*" | sed 's/.* --target //')/release ;; esac
 mkdir -p $folder target/pgo-profiles
 cat > $folder/service <<END
 #!/bin/sh
@@ -37,7 +38,7 @@ END
 chmod +x $folder/service
 "#;
 const RUSTC: &str = "#!/bin/sh
-if [ $1 = -vV ]; then printf 'host: host\\nLLVM version: 999.1.0\\n'; else echo $PWD/lib; fi
+if [ $1 = -vV ]; then printf 'host: host-linux-gnu\\nLLVM version: 999.1.0\\n'; else echo $PWD/lib; fi
 ";
 
 struct Package(TempDir);
@@ -68,6 +69,12 @@ impl Package {
         let tools = format!("PATH=$PWD/tools:$PATH EXAMPLE={} FLAW={flaw}", example.display());
         let quick = "--bin service --seconds 0.2 --rounds 1 --transport unicast --idle park";
         shell(self.path(), &format!("{tools} quorate-bench optimize {quick} {arguments}"))
+    }
+
+    fn set_build_target(&self, value: &str) {
+        fs::create_dir_all(self.path().join(".cargo")).unwrap();
+        let text = format!("[build]\ntarget = {value}\n");
+        fs::write(self.path().join(".cargo/config.toml"), text).unwrap();
     }
 
     fn read(&self, name: &str) -> String {
@@ -112,7 +119,10 @@ fn program_whose_builds_disagree_about_a_recorded_log_is_not_kept() {
     let recorded = shell(package.path(), record);
     assert!(recorded.status.success(), "{}", err(&recorded));
 
+    // All builds then write one file, and would agree if the plain one replaced the guided one.
+    package.set_build_target("['other-linux-gnu', 'host-linux-musl']");
     let output = package.optimize("payments", "other-hash", "--replay recorded/node-0");
+    assert_eq!(package.read("calls").matches(" --target host-linux-musl\n").count(), 3);
     assert_eq!(code(&output), 1, "{}", err(&output));
     assert!(out(&output).contains("The builds disagree"), "{}", out(&output));
     assert!(!package.path().join("target/guided").exists());
@@ -130,6 +140,42 @@ fn useless_training_ends_the_run_before_the_guided_build() {
         assert!(!err(&output).contains("--allow-rejections"), "that is a flag of `drive`");
         assert!(!package.read("calls").contains("pgo optimize"));
     }
+}
+
+#[test]
+fn wrong_file_or_flag_is_named_before_any_build() {
+    let package = Package::new();
+    let dictionary = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/examples/exchange/fix.xml");
+    let files = format!(
+        "cp {dictionary} fix.xml; echo '35=D|11={{n}}' > fix; echo a,b > table; : > empty; mkdir no-log"
+    );
+    assert!(shell(package.path(), &files).status.success());
+    let refusal = |arguments: &str| {
+        let output = package.optimize("payments", "", arguments);
+        assert!(code(&output) > 1 && !package.read("calls").contains("build"), "{arguments}");
+        err(&output)
+    };
+    for (arguments, why) in [
+        ("--input empty", "empty: contains no command"),
+        ("--input table --hex", "table: line 1: expected hexadecimal"),
+        ("--input table --service book", "table"),
+        ("--input table --service none", "--service"),
+        ("--input table --identity 'Desk One'", "--identity"),
+        ("--input table --set timing.leader_timeout_ms=soon", "timing.leader_timeout_ms"),
+        ("--input table --dir absent", "absent: "),
+        ("--ouch table", "table: line 1"),
+        ("--fix table --dictionary fix.xml", "table: line 1"),
+        ("--fix fix --dictionary table", "table: "),
+        ("--fix fix --dictionary fix.xml --transport-dictionary fix.xml", "FIXT"),
+        ("--fix fix --dictionary fix.xml --begin-string FIX.4.2", "BeginString"),
+        ("--replay no-log", "no-log"),
+        ("--replay no-log --sequence 1-1000", "1-1000"),
+    ] {
+        let text = refusal(arguments);
+        assert!(text.contains(why), "{arguments}: {text}");
+    }
+    package.set_build_target("'other-linux-gnu'");
+    assert!(refusal(PAYMENTS).contains("build.target is other-linux-gnu"));
 }
 
 #[test]

@@ -46,3 +46,15 @@ fn delay_without_followers_is_refused() {
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("no follower to delay"));
 }
+
+#[test]
+fn nodes_that_only_echo_are_refused() {
+    for load in [&["--mixed", "feed-singles", "--follower-delays", "0"][..], &[]] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+        command.args(["overload", "--nodes", "1", "--seconds", "0.1", "--timeout", "60"]);
+        command.args(["--idle", "park", "--node-program", env!("CARGO_BIN_EXE_quorate")]);
+        let output = command.args(load).output().unwrap();
+        let why = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && why.contains("--node-program"), "{why}");
+    }
+}

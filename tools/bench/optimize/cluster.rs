@@ -42,6 +42,21 @@ pub(super) struct Cluster<'a> {
     stop: &'a AtomicBool,
 }
 
+/// The settings of a cluster of `program`. The user's `--set` overrides `also`.
+pub(super) fn settings(
+    args: &OptimizeArgs,
+    program: &Path,
+    also: &[(&'static str, &str)],
+) -> Result<GroupSettings, Failure> {
+    let own = PATIENCE.iter().chain(also).map(|(key, value)| (*key, (*value).to_owned()));
+    let outputs = OUTPUT_KEYS.into_iter().zip(output_addresses(NODES)?.1);
+    Ok(GroupSettings {
+        service: args.service.clone(),
+        also: own.chain(outputs).chain(args.changes.iter().cloned()).collect(),
+        ..args.group.settings_for(program.to_owned(), NODES, &Vec::new())
+    })
+}
+
 impl<'a> Cluster<'a> {
     /// Starts three nodes of `program` and the gateways that the loads need, and sends `--setup`.
     pub(super) fn start(
@@ -51,14 +66,7 @@ impl<'a> Cluster<'a> {
         also: &[(&'static str, &str)],
         stop: &'a AtomicBool,
     ) -> Result<Self, Failure> {
-        let own = PATIENCE.iter().chain(also).map(|(key, value)| (*key, (*value).to_owned()));
-        let outputs = OUTPUT_KEYS.into_iter().zip(output_addresses(NODES)?.1);
-        let settings = GroupSettings {
-            service: args.service.clone(),
-            also: own.chain(outputs).chain(args.changes.iter().cloned()).collect(),
-            ..args.group.settings_for(program.to_owned(), NODES, &Vec::new())
-        };
-        let group = Group::start(&settings)?;
+        let group = Group::start(&settings(args, program, also)?)?;
         group.wait_until_ready(stop)?;
         let mut cluster = Self { args, client, gateways: Vec::new(), group, next_id: 1, stop };
         let node = cluster.leader(None)?;
@@ -77,12 +85,11 @@ impl<'a> Cluster<'a> {
 
     fn identities(&self) -> Result<BTreeSet<String>, Failure> {
         let OptimizeArgs { identity, fix, ouch, replay, sequence, .. } = self.args;
-        let mut all = BTreeSet::from_iter(identity.clone());
+        let mut all = BTreeSet::from_iter(identity.map(|name| name.to_string()));
         all.extend(fix.as_ref().map(|_| "alice".to_owned()));
         all.extend(ouch.as_ref().map(|_| "trader".to_owned()));
         if let Some(log) = replay {
-            let client = self.group.dir().join("client.toml");
-            all.extend(replayed_identities(log, sequence.as_deref(), &client)?);
+            all.extend(replayed_identities(log, sequence.as_deref())?);
         }
         Ok(all)
     }

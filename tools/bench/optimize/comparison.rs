@@ -16,7 +16,7 @@ use crate::report::Validity;
 
 const BUILDS: [&str; 2] = ["plain", "guided"];
 /// The replay needs the whole log.
-const WHOLE_LOG: [(&str, &str); 1] = [("retention.size_bytes", "0")];
+pub(super) const WHOLE_LOG: [(&str, &str); 1] = [("retention.size_bytes", "0")];
 
 /// A figure of each of the two builds, round by round.
 type Rounds = Vec<[Option<f64>; 2]>;

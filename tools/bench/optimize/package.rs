@@ -9,6 +9,9 @@ use quorate::cli::failure::Failure;
 use quorate::cli::launcher;
 use serde_json::Value;
 
+use super::build_target;
+use crate::scratch::Scratch;
+
 const BUILD: &str = "Build";
 const PROFDATA: &str = "llvm-profdata";
 
@@ -56,6 +59,8 @@ pub(super) struct Package<'a> {
     target: PathBuf,
     /// The compiler's name for this platform.
     host: String,
+    /// The platform in `build.target`. All builds name it, because `cargo-pgo` ignores that setting.
+    configured: Option<String>,
 }
 
 impl<'a> Package<'a> {
@@ -75,7 +80,9 @@ impl<'a> Package<'a> {
             return Err(missing.hint("Run `cargo install --locked cargo-pgo`."));
         }
         check_profdata(fact("LLVM version: ")?)?;
-        Ok(Self { selection, target: target.into(), host: fact("host: ")?.to_owned() })
+        let host = fact("host: ")?.to_owned();
+        let configured = build_target::find(&host)?;
+        Ok(Self { selection, target: target.into(), host, configured })
     }
 
     /// The directory to which the instrumented program writes.
@@ -86,16 +93,26 @@ impl<'a> Package<'a> {
     pub(super) fn build_instrumented(&self, keeps_profile: bool) -> Result<PathBuf, Failure> {
         let keep = keeps_profile.then_some("--keep-profiles");
         let words: Vec<_> = ["pgo", "build"].into_iter().chain(keep).chain(["--"]).collect();
-        self.build(&words, &self.target.join(&self.host))
+        self.build(&words, Some(&self.host))
     }
 
-    /// The result replaces the instrumented program.
-    pub(super) fn build_guided(&self) -> Result<PathBuf, Failure> {
-        self.build(&["pgo", "optimize", "build", "--"], &self.target.join(&self.host))
+    /// A temporary directory from which programs can run.
+    pub(super) fn scratch(&self) -> Result<Scratch, Failure> {
+        Scratch::new(&self.target)
+    }
+
+    /// Returns a copy in `aside`, because with `build.target` all three builds write the same file.
+    pub(super) fn build_guided(&self, aside: &Scratch) -> Result<PathBuf, Failure> {
+        let built = self.build(&["pgo", "optimize", "build", "--"], Some(&self.host))?;
+        let folder = aside.path().join("guided");
+        let copy = folder.join(self.selection.name());
+        let copied = fs::create_dir(&folder).and_then(|()| fs::copy(built, &copy));
+        copied.map_err(|error| Failure::file(&copy, error))?;
+        Ok(copy)
     }
 
     pub(super) fn build_plain(&self) -> Result<PathBuf, Failure> {
-        self.build(&["build", "--release"], &self.target)
+        self.build(&["build", "--release"], None)
     }
 
     /// Copies the guided program to a place that never holds an instrumented or an unchecked one.
@@ -112,10 +129,11 @@ impl<'a> Package<'a> {
         Ok(kept)
     }
 
-    /// Runs Cargo, and returns the program that it wrote into `folder`.
-    fn build(&self, words: &[&str], folder: &Path) -> Result<PathBuf, Failure> {
+    /// Runs Cargo, and returns the program. `implied` is the platform that these words pass to Cargo by default.
+    fn build(&self, words: &[&str], implied: Option<&str>) -> Result<PathBuf, Failure> {
         let mut command = Command::new("cargo");
         command.args(words).args(self.selection.words());
+        command.args(self.configured.iter().flat_map(|platform| ["--target", platform]));
         // Otherwise cargo-pgo tells the user to run the program, which the training does.
         command.env("RUST_LOG", "error").stdout(Stdio::from(io::stderr()));
         let name = format!("cargo {}", words[..2].join(" "));
@@ -124,10 +142,12 @@ impl<'a> Package<'a> {
             return Err(Failure::during(&name, status));
         }
         let release = if self.selection.example.is_some() { "release/examples" } else { "release" };
+        let folder = self.target.join(self.configured.as_deref().or(implied).unwrap_or_default());
         let program = folder.join(release).join(self.selection.name());
         if !program.is_file() {
             let missing = Failure::file(&program, format!("`{name}` did not write this file"));
-            return Err(missing.hint("The training runs on this host, so unset `build.target`."));
+            return Err(missing
+                .hint("If an included file sets `build.target`, set CARGO_BUILD_TARGET too."));
         }
         Ok(program)
     }

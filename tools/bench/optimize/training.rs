@@ -15,7 +15,7 @@ use crate::agent::checksum;
 use crate::suite::NODES;
 
 /// With these limits, a few seconds of load reach snapshots, retention and the transfer of a snapshot.
-const SHORT_LOG: [(&str, &str); 3] = [
+pub(super) const SHORT_LOG: [(&str, &str); 3] = [
     ("snapshot.interval_bytes", "32MiB"),
     ("retention.size_bytes", "64MiB"),
     ("retention.member_bytes", "128MiB"),

@@ -1,4 +1,4 @@
-//! The loads of `overload --mixed`. docs/how-to/benchmark.md describes each of them.
+//! The loads of `overload --mixed`. docs/internals/measuring.md describes each of them.
 
 /// Light sessions, which are measured, beside heavy ones.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use super::sessions::{POLL, WARM_UP_COMMANDS, elapsed_ns, pause};
 use crate::commit::failed;
 use crate::distribution::Distribution;
 use crate::output::When;
-use crate::own_service::{command, slow_command};
+use crate::own_service::{command, slow_command, slow_count};
 use crate::rounds::Plan;
 
 /// What the light sessions got for the commands that were due in the measured time.
@@ -131,7 +131,9 @@ fn connect(
     // A leader that has seen no slow command would log all of the first pipelines at once.
     let heavy = &sessions[load.light.sessions].client;
     for _ in 0..WARM_UP_COMMANDS {
-        heavy.execute(&command_of(load.heavy)).wait().map_err(client_failed)?;
+        slow_count(
+            &heavy.execute(&slow_command(load.heavy.cost_us)).wait().map_err(client_failed)?,
+        )?;
     }
     Ok(sessions)
 }

@@ -14,7 +14,7 @@ use quorate::service::Rejection;
 use crate::commit::failed;
 use crate::distribution::Distribution;
 use crate::output::When;
-use crate::own_service::slow_command;
+use crate::own_service::{slow_command, slow_count};
 
 pub(super) const BUSY_SESSIONS: usize = 4;
 /// The busy sessions together offer this many times the service's capacity.
@@ -98,7 +98,9 @@ impl Collector for Results {
             Ok(response) => {
                 tally.succeeded += 1;
                 if now_ns <= self.measure_ns {
-                    tally.service_count = tally.service_count.max(count_in(&response.bytes));
+                    // The warm-up has checked the service.
+                    let count = slow_count(&response.bytes).unwrap_or_default();
+                    tally.service_count = tally.service_count.max(count);
                 }
             }
             Err(ClientError::Rejected(Rejection::EXPIRED, _)) => tally.expired += 1,
@@ -174,7 +176,7 @@ impl Load {
         while count < WARM_UP_COMMANDS || elapsed_ns(begin) < self.warm_up_ns {
             pause(Duration::ZERO, stop)?;
             match patient.execute(&slow_command(self.command_us)).wait() {
-                Ok(reply) => count = count_in(&reply),
+                Ok(reply) => count = slow_count(&reply)?,
                 // A new cluster takes deadlines only once it has raised its feature level.
                 Err(ClientError::NotSent(_)) if begin.elapsed() < timeout => thread::sleep(POLL),
                 Err(error) => return Err(failed(error.to_string())),
@@ -192,10 +194,6 @@ impl Load {
                 && begin.elapsed() <= normal
         })
     }
-}
-
-fn count_in(reply: &[u8]) -> u64 {
-    reply.first_chunk().map_or(0, |count| u64::from_le_bytes(*count))
 }
 
 pub(super) fn elapsed_ns(begin: Instant) -> u64 {

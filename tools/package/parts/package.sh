@@ -38,8 +38,15 @@ if [ -n "$package" ]; then
   on 'dpkg --install quorate_*.deb > /dev/null'
   [ "$(on 'systemctl show --property MainPID quorate@node-0')" = "$node" ]
   on 'systemctl is-active quorate-backup@node-0.timer'
+
+  # The HTTP gateway reads its files and listens inside its unit's sandbox.
+  on 'quorate config client --dir web; quorate identity issue --dir web alice; echo FLAGS=--listen 127.0.0.1:80 > web/flags'
+  on 'install -D -m 640 -g quorate-http -t /etc/quorate-http/web web/*; systemctl enable --now quorate-http@web'
+  probe='python3 -c "import urllib.request as web; web.urlopen(\"http://127.0.0.1/healthz\")"'
+  on "for n in \$(seq 60); do $probe 2> /dev/null && exit; sleep 1; done; exit 1"
+
   on 'dpkg --purge quorate > /dev/null; test -s /etc/quorate/group.key; test -s /var/lib/quorate/node.state'
-  on '! systemctl is-active quorate@node-0 quorate-backup@node-0.timer'
+  on '! systemctl is-active quorate@node-0 quorate-http@web quorate-backup@node-0.timer'
   on '! ls /etc/systemd/system/*.wants | grep quorate'
   on 'dpkg --install quorate_*.deb > /dev/null; test -s /etc/needrestart/conf.d/quorate.conf'
 else

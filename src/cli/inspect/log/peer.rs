@@ -51,6 +51,12 @@ pub fn others(data: &Path) -> io::Result<Vec<Peer>> {
     Ok(others.map(|member| Peer::new(data, member.node)).collect())
 }
 
+/// The `disk.full_bytes` of the node that runs in `data`, if it answers there and reports it.
+#[must_use]
+pub fn full_bytes(data: &Path) -> Option<u64> {
+    Peer::new(data, 0).ask::<Status>(&Request::Status).ok()?.disk.full_bytes
+}
+
 /// What the remote log has at a position.
 enum There {
     Frame(FrameHeader),

@@ -21,7 +21,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_data::layout::{self, CONFIG_DIR};
+use quorate_io::disk::files::is_on_volume_of;
+use quorate_io::disk::unfinished::UnfinishedPath;
+use quorate_io::memory::hot_tier::free_bytes;
 use quorate_io::net::peer::Peer;
+use quorate_journal::space::LogReserve;
 
 use super::OWN_PROGRAM;
 use super::file::{edition, is_running, is_same_build};
@@ -205,7 +209,7 @@ impl Builds {
             match self.copy(earlier) {
                 // The disk may be full.
                 Err(_) if earlier == self.previous => self.serve(earlier)?,
-                copied => self.serve(&copied?)?,
+                copied => copied?.finish(|part| self.serve(part))?,
             }
         }
         Ok(&self.serving)
@@ -263,20 +267,39 @@ impl Builds {
     }
 
     /// Makes the running build the one that the unit starts.
-    pub(super) fn keep_running_build(&self) -> io::Result<()> {
+    pub(super) fn keep_running_build(
+        &self,
+        data_dir: &Path,
+        reserve: LogReserve,
+    ) -> io::Result<()> {
         let _lock = self.lock();
         // A roll-back has overtaken this start.
         if self.facts().state() == State::Declined && is_running(&self.installed) {
             return Ok(());
         }
-        let copied = self.copy(Path::new(OWN_PROGRAM));
+        let copied =
+            self.check_room(data_dir, reserve).and_then(|()| self.copy(Path::new(OWN_PROGRAM)));
         self.take_failure();
         // Even without a copy, because the old build may not understand what this one goes on to write.
         // After a roll-back, the rejected build must not become the one to go back to.
         if copied.is_err() || !is_running(&self.previous) {
             self.retire()?;
         }
-        self.serve(&copied?)
+        copied?.finish(|part| self.serve(part))
+    }
+
+    /// Fails if a copy of the running build would keep the reserve of the log in `data_dir`.
+    fn check_room(&self, data_dir: &Path, reserve: LogReserve) -> io::Result<()> {
+        let free = free_bytes(&self.directory).ok();
+        let Some(free) = free.filter(|_| is_on_volume_of(&self.directory, data_dir)) else {
+            return Ok(());
+        };
+        let size = |path: &Path| path.metadata().map_or(0, |file| file.len());
+        // The serving build replaces the previous one, if there are both.
+        let replaced_bytes = if self.serving.exists() { size(&self.previous) } else { 0 };
+        let limit = reserve.limit_at(free).lending(replaced_bytes);
+        let shortage = limit.shortage_of(size(Path::new(OWN_PROGRAM)), free);
+        shortage.map_or(Ok(()), |no_room| Err(no_room.into()))
     }
 
     /// Keeps the node and a command on its host from changing the builds at the same time.
@@ -294,13 +317,11 @@ impl Builds {
     }
 
     /// Returns a durable copy under a temporary name.
-    fn copy(&self, from: &Path) -> io::Result<PathBuf> {
-        let part = self.directory.join("part");
-        let copied = fs::copy(from, &part).and_then(|_| File::open(&part)?.sync_all());
-        if copied.is_err() {
-            let _ = fs::remove_file(&part); // it may never have been made
-        }
-        copied.map(|()| part)
+    fn copy(&self, from: &Path) -> io::Result<UnfinishedPath> {
+        let part = UnfinishedPath::new(self.directory.join("part"));
+        fs::copy(from, part.path())?;
+        File::open(part.path())?.sync_all()?;
+        Ok(part)
     }
 
     fn serve(&self, file: &Path) -> io::Result<()> {

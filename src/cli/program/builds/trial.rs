@@ -2,7 +2,6 @@
 //! that, the process goes back to the last one that did.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -11,7 +10,9 @@ use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
 use quorate_data::admin::Admin;
 use quorate_data::flags::ConfigFlags;
+use quorate_journal::space::LogReserve;
 use quorate_runtime::node::process::OwnProcess;
+use quorate_sdk::config::Settings;
 
 use super::candidate::{Candidate, execute};
 use super::file::is_running;
@@ -67,9 +68,12 @@ pub(crate) fn is_open(builds: &Builds) -> bool {
 /// Starts a thread that keeps the running build once it has served.
 pub(crate) fn watch(
     builds: Builds,
-    admin_socket: PathBuf,
+    settings: &Settings,
     process: Arc<OwnProcess>,
 ) -> io::Result<()> {
+    let admin_socket = settings.node.admin_socket.clone();
+    let data_dir = settings.node.data_dir.clone();
+    let reserve = LogReserve::new(settings.group.segment_bytes, settings.disk.full_bytes);
     process.set_on_trial(!is_running(&builds.serving));
     let needed = if is_open(&builds) { TRIAL_TIME } else { Duration::ZERO };
     let keep = move || {
@@ -90,7 +94,7 @@ pub(crate) fn watch(
         }
         builds.forbid_trial();
         if process.is_on_trial()
-            && let Err(error) = builds.keep_running_build()
+            && let Err(error) = builds.keep_running_build(&data_dir, reserve)
         {
             complain(&format_args!(
                 "warning: cannot keep this build as {}, so a reboot may start another: {error}",

@@ -1,20 +1,18 @@
 //! `quorate members` and `quorate member`: show and change the member list.
 
+use std::fmt::Display;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use quorate_admin::deadline::Deadline;
 use quorate_admin::members::{Member, Members};
-use quorate_admin::protocol::views::{Accepted, Verbatim};
-use quorate_admin::protocol::{self, MemberAction, Request, Route};
+use quorate_admin::protocol::views::Verbatim;
+use quorate_admin::protocol::{self, MemberAction, Request};
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::members::sites::SiteName;
-use quorate_base::limits::{SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
+use quorate_base::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_data::admin::{Admin, NodeFlags};
@@ -23,11 +21,9 @@ use quorate_sdk::config::{ConfigBuilder, joining_file, priority, units};
 use quorate_sdk::names::Endpoint;
 use serde_json::json;
 
+use super::departing_leader;
+use crate::destination::check_writable;
 use crate::failure::{Failure, Outcome};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long to wait for a new leader before the old one is removed or demoted.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Show the members of the cluster
 ///
@@ -192,7 +188,8 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
         MemberCommand::List => return show(admin, false, args.json),
         MemberCommand::Change(change) => change,
     };
-    let action = action(change, &admin.ask(&Request::Members)?)?;
+    let before: Members = admin.ask(&Request::Members)?;
+    let action = action(change, &before)?;
     if matches!(action, MemberAction::Solo(_, Some(_))) && !admin.status()?.quorum {
         return Err(Failure::refused(
             "this node does not lead and has no quorum, so the other voter cannot agree; to let \
@@ -200,7 +197,10 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
         ));
     }
     if let MemberAction::Remove(node) | MemberAction::Demote(node) = action {
-        transfer_leadership_from(admin, node.0, &deadline)?;
+        departing_leader::hand_over(admin, node.0, &deadline)?;
+    }
+    if let Change::Add { dir: Some(dir), number, .. } = change {
+        check_destination(dir, *number, &before)?;
     }
     // Fetched first, so that a failure leaves the member list unchanged.
     let template = match change {
@@ -278,29 +278,23 @@ fn action(change: &Change, list: &Members) -> Result<MemberAction, Failure> {
     })
 }
 
-/// The leader cannot be removed or demoted, so if `node` leads, another node must take over first.
-fn transfer_leadership_from(
-    admin: Admin<'_>,
-    node: u16,
-    deadline: &Deadline,
-) -> Result<(), Failure> {
-    let leader = || admin.status().map(|status| status.leader);
-    if leader()? != Some(node) {
-        return Ok(());
-    }
-    if let Err(refusal) = admin.reply::<Accepted>(&Request::StepDown, Route::Leader)? {
-        let why = escape::text(&refusal.to_string()).into_owned();
-        return Err(Failure::refused(format!("node {node} leads and cannot step down: {why}")));
-    }
-    let (start, timeout) = (Instant::now(), TRANSFER_TIMEOUT.min(deadline.remaining()));
-    while start.elapsed() < timeout {
-        if let Some(next) = leader()?.filter(|leader| *leader != node) {
-            complain(&format!("transferred leadership from node {node} to node {next}"));
-            return Ok(());
-        }
-        sleep(POLL_INTERVAL);
-    }
-    Err(Failure::refused(format!("node {node} leads, and no other node took over")))
+fn configuration_path(dir: &Path, node: u16) -> PathBuf {
+    dir.join(format!("node-{node}.toml"))
+}
+
+/// Fails if the file of the node that is about to be added could not be written.
+fn check_destination(dir: &Path, number: Option<u16>, list: &Members) -> Result<(), Failure> {
+    let refused = |why: &dyn Display| Failure::usage(format!("{why}; no node was added"));
+    check_writable(dir).map_err(|error| refused(&error).at(dir))?;
+    let is_unused = |node: &u16| list.members.iter().all(|it| it.member.node != *node);
+    // The leader refuses an id that is in use, which explains more than that node's file.
+    let is_free = |node: &u16| {
+        list.members.iter().all(|it| it.member.node != *node || it.member.is_removed())
+    };
+    let node = number.or_else(|| (0..NODES_MAX as u16).find(is_unused)).filter(is_free);
+    let path = node.map(|node| configuration_path(dir, node));
+    let taken = path.filter(|path| path.symlink_metadata().is_ok());
+    taken.map_or(Ok(()), |path| Err(refused(&"this file exists").at(&path)))
 }
 
 /// Writes the configuration file of a node that has just been added.
@@ -317,7 +311,7 @@ fn write_configuration(
     let dir = std::path::absolute(dir).map_err(|error| failed(dir, error))?;
     let text = joining_file(like.clone(), &dir, node, &json!(members))?;
     fs::create_dir_all(&dir).map_err(|error| failed(&dir, error))?;
-    let path = dir.join(format!("node-{node}.toml"));
+    let path = configuration_path(&dir, node.0);
     let file = OpenOptions::new().write(true).create_new(true).open(&path);
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| failed(&path, error))?;

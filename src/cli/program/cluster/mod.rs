@@ -6,6 +6,7 @@ pub(crate) mod config;
 pub(crate) mod config_files;
 pub(crate) mod delta_control;
 mod delta_profile;
+mod departing_leader;
 mod discard_running;
 pub(crate) mod doctor;
 pub(crate) mod events;

@@ -225,7 +225,7 @@ fn watch_builds(
     let _background = Placement::enter(&settings.threads);
     report::start(builds.clone(), Arc::clone(process))?;
     let Some(builds) = builds else { return Ok(()) };
-    trial::watch(builds, settings.node.admin_socket.clone(), Arc::clone(process))
+    trial::watch(builds, settings, Arc::clone(process))
 }
 
 /// Makes this process exit when `parent` does.

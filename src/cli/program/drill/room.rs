@@ -1,17 +1,13 @@
 //! Checks that a drill leaves disk space and memory to whatever else runs on the host.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 
 use quorate_base::text::escape;
-use quorate_io::disk::read_only::BesideDisk;
+use quorate_data::backup_space::backup_bytes;
 use quorate_io::memory::available::available_bytes;
 use quorate_io::memory::hot_tier::free_bytes;
 use quorate_journal::backup::Manifest;
-use quorate_journal::output::OUTPUT_FOLDER;
-use quorate_journal::snapshot::{parse_snapshot_name, snapshots};
-use quorate_journal::{Disk, parse_segment_name};
+use quorate_journal::snapshot::parse_snapshot_name;
 use quorate_sdk::config::Settings;
 
 use crate::failure::Failure;
@@ -23,23 +19,8 @@ const MIB: u64 = 1 << 20;
 /// Checks that `dir` has room for a backup of the node `source`.
 pub(super) fn for_backup(dir: &Path, source: &Settings) -> Result<(), Failure> {
     // `backup` has the better message for a data directory that cannot be read.
-    let bytes = backup_bytes(source).unwrap_or(0);
+    let bytes = backup_bytes(&source.node.data_dir, source.group.segment_bytes).unwrap_or(0);
     disk(dir, bytes, source.disk.low_bytes, "pass a --dir on another file system")
-}
-
-/// The size of the two newest snapshots, the log from the older of them on, and the output streams.
-fn backup_bytes(source: &Settings) -> io::Result<u64> {
-    let (directory, segment_bytes) = (&source.node.data_dir, source.group.segment_bytes);
-    let data = BesideDisk::new(directory);
-    let start = snapshots(&data)?.into_iter().rev().nth(1).unwrap_or_default();
-    let is_copied = |name: &&String| {
-        name.starts_with(OUTPUT_FOLDER)
-            || parse_snapshot_name(name).is_some_and(|at| at >= start)
-            || parse_segment_name(name).is_some_and(|base| base.plus(segment_bytes) > start)
-    };
-    // Retention may delete a file meanwhile.
-    let size = |name: &String| fs::metadata(directory.join(name)).map_or(0, |file| file.len());
-    Ok(data.list()?.iter().filter(is_copied).map(size).sum())
 }
 
 /// Checks that `nodes` copies of a backup fit, as far as the sizes of its files show.

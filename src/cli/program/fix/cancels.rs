@@ -63,8 +63,9 @@ fn open_text(open: &Cancels) -> String {
     }
     let more = if *count > first_ids.len() as u64 { " and more" } else { "" };
     format!(
-        "Unanswered cancels: {}; refused cancels: {refused}; ids: {ids}{more}. If the venue has ended \
-         them by a batch cancel or a non-standard answer, the service needs `fix::Application::open_orders`",
+        "Unanswered cancels: {}; refused cancels: {refused}; ids: {ids}{more}. The venue has not shown that \
+         these have ended, so check them there; `fix resume` then ends the wait. If it ends orders by a \
+         batch cancel or a non-standard answer, the service needs `fix::Application::open_orders`",
         count.saturating_sub(*refused)
     )
 }

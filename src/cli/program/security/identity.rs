@@ -23,6 +23,7 @@ use quorate_sdk::security::key_file::write_secret;
 use serde_json::json;
 
 use super::names::advice::{check_hold, print_next_steps};
+use crate::destination::check_writable;
 use crate::failure::{Failure, Outcome, print_line};
 
 const WAIT_S: u64 = 10;
@@ -117,6 +118,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 check_hold(deadline, names, "nothing was changed")?;
             }
             std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
+            // The request ends the old credential before the new one is written.
+            check_writable(dir).map_err(|error| Failure::file(dir, error))?;
             let request = match (replace, hold_names) {
                 (false, _) => Request::Issue,
                 (true, false) => Request::Replace,

@@ -26,6 +26,7 @@ use quorate_sdk::security::key_file::behind_links;
 use quorate_sdk::security::key_file::{draw_secret, write_secret};
 use serde_json::json;
 
+use crate::destination::check_writable;
 use crate::failure::{Failure, Outcome, print_line};
 
 /// The most operators that `issue` adds to a list.
@@ -102,6 +103,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let mut roster = list.read().map_err(Failure::refused)?;
     let find = |roster: &Roster| roster.operators().iter().find(|it| it.name == name).cloned();
     let done = if let Some(args) = issued {
+        // The credential file is replaced first, and the old one would be lost with the list unchanged.
+        check_writable(&path.with_file_name(".")).map_err(|error| Failure::file(path, error))?;
         issue(args, &settings, &mut roster)?
     } else {
         if find(&roster).is_none() {

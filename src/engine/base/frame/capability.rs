@@ -156,6 +156,11 @@ capabilities! {
     StandardAnswers = 9, "fix-protocol.md#the-kill-switch";
     /// Edges count the modules that keep failing or run edited files.
     ModuleCounts = 9;
+
+    /// The kill switch needs a proof for each order, and asks for its status in doubt.
+    OrderRegister = 10, "fix-protocol.md#the-kill-switch";
+    /// The log and the client channels carry an AEGIS MAC between hosts that compute it quickly.
+    AegisMac = 10;
 }
 
 impl Capability {

@@ -57,13 +57,16 @@ pub const LEVEL_7: u64 = 7;
 /// All log records and messages that release 0.1.5 lacks.
 pub const LEVEL_8: u64 = 8;
 
-/// All rules that release 0.1.6 lacks. A new cluster starts at this level.
+/// All rules that release 0.1.6 lacks.
 pub const LEVEL_9: u64 = 9;
+
+/// All rules that release 0.1.7 lacks. A new cluster starts at this level.
+pub const LEVEL_10: u64 = 10;
 
 /// The highest level to which a leader switches without an operator.
 pub const AUTOMATIC_LEVEL: u64 = LEVEL_4;
 /// The highest level that this build understands.
-pub const NEWEST_LEVEL: u64 = LEVEL_9;
+pub const NEWEST_LEVEL: u64 = LEVEL_10;
 
 /// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
 pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";
@@ -75,15 +78,18 @@ pub const LEVEL_7_MARKER: &str = "needs-newer-quorate-feature-level-7";
 pub const LEVEL_8_MARKER: &str = "needs-newer-quorate-feature-level-8";
 /// The same for [`LEVEL_9`].
 pub const LEVEL_9_MARKER: &str = "needs-newer-quorate-feature-level-9";
+/// The same for [`LEVEL_10`].
+pub const LEVEL_10_MARKER: &str = "needs-newer-quorate-feature-level-10";
 /// Begins the name of every file that keeps older releases out, also of those that later releases add.
 pub const MARKER_PREFIX: &str = "needs-newer-quorate-";
 /// The markers that a backup can have, with their levels.
-pub const BACKUP_MARKERS: [(u64, &str); 5] = [
+pub const BACKUP_MARKERS: [(u64, &str); 6] = [
     (LEVEL_5, LEVEL_5_MARKER),
     (LEVEL_6, LEVEL_6_MARKER),
     (LEVEL_7, LEVEL_7_MARKER),
     (LEVEL_8, LEVEL_8_MARKER),
     (LEVEL_9, LEVEL_9_MARKER),
+    (LEVEL_10, LEVEL_10_MARKER),
 ];
 
 /// The level of a backup's marker with this name.
@@ -104,13 +110,16 @@ pub const IMAGE_VERSION_AT_LEVEL_7: u32 = 12;
 pub const IMAGE_VERSION_AT_LEVEL_8: u32 = 13;
 /// The version of the state image at [`LEVEL_9`].
 pub const IMAGE_VERSION_AT_LEVEL_9: u32 = 14;
+/// The version of the state image at [`LEVEL_10`].
+pub const IMAGE_VERSION_AT_LEVEL_10: u32 = 15;
 
 /// The level of the state image that begins with these bytes, or 0 if that is below [`LEVEL_5`].
 #[must_use]
 pub fn finalized_level_of_image(start: &[u8]) -> u64 {
     let version = start.strip_prefix(&IMAGE_MAGIC).and_then(<[u8]>::first_chunk::<4>);
     match version.map_or(0, |version| u32::from_le_bytes(*version)) {
-        IMAGE_VERSION_AT_LEVEL_9.. => LEVEL_9,
+        IMAGE_VERSION_AT_LEVEL_10.. => LEVEL_10,
+        IMAGE_VERSION_AT_LEVEL_9 => LEVEL_9,
         IMAGE_VERSION_AT_LEVEL_8 => LEVEL_8,
         IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
         IMAGE_VERSION_AT_LEVEL_6 => LEVEL_6,
@@ -143,6 +152,7 @@ pub const fn switched_level(level: u64) -> u64 {
         LEVEL_6 => LEVEL_6,
         LEVEL_7 => LEVEL_7,
         LEVEL_8 => LEVEL_8,
-        LEVEL_9.. => LEVEL_9,
+        LEVEL_9 => LEVEL_9,
+        LEVEL_10.. => LEVEL_10,
     }
 }

@@ -346,7 +346,9 @@ impl Carried {
                 Some(
                     why @ (Obstacle::BadCredential
                     | Obstacle::NamesSuspended
-                    | Obstacle::SessionsFull),
+                    | Obstacle::SessionsFull
+                    | Obstacle::IdentitySessionsFull { .. }
+                    | Obstacle::AnonymousSessionsFull { .. }),
                 ),
             ) if !self.opened => {
                 self.ended = Some(SessionEvent::Refused(why));

@@ -20,9 +20,12 @@
 //!   sends a probe, and repeats its requests only if the probe's answer overtakes theirs.
 //! * A fence cancels a catch-up for an older leadership.
 
+#[doc(hidden)]
+pub mod outage;
+#[doc(hidden)]
+pub mod pace;
 mod protocol;
 pub mod rates;
-pub(crate) mod slow_repair;
 mod snapshot;
 mod sources;
 #[cfg(test)]
@@ -35,7 +38,6 @@ use std::sync::Arc;
 pub use self::protocol::{
     CatchUpAnswer, CatchUpRequest, MatchAnswer, RangeRequest, SnapshotRequest, Source,
 };
-use self::slow_repair::{SlowRepair, Streaming};
 pub use self::snapshot::Fetched;
 use self::snapshot::{Fetch, GoneSources};
 use self::sources::Sources;
@@ -189,7 +191,6 @@ pub struct CatchUpMachine {
     pull: Option<Transfer>,
     /// The core's report that it has fallen behind, until a catch-up resolves it.
     behind: Option<Behind>,
-    slow_repair: SlowRepair,
     sources: Sources,
     gone: GoneSources,
     /// The leader is asked for a snapshot before any peer is asked for its log.
@@ -373,7 +374,6 @@ impl CatchUpMachine {
             number: first,
             pull: None,
             behind: None,
-            slow_repair: SlowRepair::default(),
             sources: Sources::new(own, nodes),
             gone: GoneSources::default(),
             wants_snapshot: false,
@@ -400,13 +400,6 @@ impl CatchUpMachine {
         self.sources.note_presence(now, &is_present);
         if let Some(pull) = &mut self.pull {
             pull.is_present = is_present(pull.from);
-        }
-    }
-
-    /// `streaming` is `None` unless this node follows a leader that it hears.
-    pub(crate) fn note_stream(&mut self, now: Nanos, streaming: Option<Streaming>) {
-        if self.slow_repair.look(now, streaming.filter(|_| self.behind.is_none())) {
-            self.outputs.push_back(CatchUpOutput::ToCore(ControlToCore::LeaveStream));
         }
     }
 
@@ -677,7 +670,6 @@ impl CatchUpMachine {
             self.sources.served(from);
         }
         self.gone = GoneSources::default();
-        self.slow_repair.on_caught_up();
         (self.pull, self.behind) = (None, None); // the core reports again if it is still behind
     }
 
@@ -902,10 +894,6 @@ impl CatchUpMachine {
         if self.sources.failed(pull.from) {
             behind.retry_at = now.plus(behind.pause_ns);
             behind.pause_ns = (2 * behind.pause_ns).min(PAUSE_MAX_NS);
-            if self.slow_repair.gives_up(now) {
-                self.behind = None;
-                self.outputs.push_back(CatchUpOutput::ToCore(ControlToCore::ReturnToStream));
-            }
         } else {
             behind.retry_at = now.plus(NEXT_SOURCE_NS);
         }

@@ -345,7 +345,7 @@ mod tests {
             let common = levels.common_level(&members, |node| node != other || responds);
             (levels.bootstrap_level(&members), common)
         };
-        assert_eq!(decide(&levels, true), (9, 0));
+        assert_eq!(decide(&levels, true), (10, 0));
         for (reported, new, common) in [
             (2, 0, 0),
             (3, 3, 3),
@@ -354,7 +354,8 @@ mod tests {
             (6, 6, 4),
             (8, 8, 4),
             (9, 9, 4),
-            (10, 9, 4),
+            (10, 10, 4),
+            (11, 10, 4),
         ] {
             levels.record(other, reported, false);
             assert_eq!(decide(&levels, true), (new, common));
@@ -373,19 +374,19 @@ mod tests {
         let earlier = Release { feature_level: 7, service_versions: None, finalizing: true };
         levels.follow_finalizing(earlier);
         assert!(!levels.is_finalizing(), "that is the marker of an earlier upgrade");
-        levels.record(other, 9, false);
+        levels.record(other, 10, false);
         assert_eq!(levels.obstacles(&members, |node| node != other), [Obstacle::Absent(other)]);
         assert_eq!(levels.obstacles(&members, |_| true), []);
 
-        levels.record(other, 9, true);
-        let release = Release { feature_level: 9, service_versions: None, finalizing: true };
+        levels.record(other, 10, true);
+        let release = Release { feature_level: 10, service_versions: None, finalizing: true };
         levels.follow_finalizing(release);
         levels.store_markers(Nanos(0), &mut outputs);
         assert!(matches!(outputs.pop(), Some(Output::Store(Record::Finalizing))));
         assert_eq!(levels.common_level(&members, |_| true), 4, "its own marker is not durable");
         levels.finalizing_marker_stored();
-        assert_eq!(levels.common_level(&members, |_| true), 9);
-        levels.record(other, 9, false);
+        assert_eq!(levels.common_level(&members, |_| true), 10);
+        levels.record(other, 10, false);
         assert_eq!(levels.common_level(&members, |_| true), 4, "the other member was emptied");
     }
 

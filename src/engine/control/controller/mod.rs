@@ -42,7 +42,6 @@ pub use crate::history::next_step::{Advice, Incomplete};
 use self::peers::Addresses;
 use crate::admission::{GroupConstants, PeerValidator};
 use crate::catch_up::rates::{RateWatch, Sample};
-use crate::catch_up::slow_repair::Streaming;
 use crate::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
 use crate::cluster::feature_level::FeatureLevels;
 use crate::cluster::limits::Limits;
@@ -402,10 +401,6 @@ impl Controller {
         self.catch_up.note_presence(now, |node| self.election.is_present(node));
         self.catch_up.handle(now, CatchUpInput::Tick);
         let leader_commit = position(&self.shared.words().leader_commit);
-        let follows = self.election.hears(now) && !self.election.leads();
-        let naks_sent = self.shared.words().naks_sent.load(Relaxed);
-        let streaming = Streaming { tail: self.tail(), leader_commit, naks_sent };
-        self.catch_up.note_stream(now, follows.then_some(streaming));
         let sample = self.catch_up.is_behind().then(|| Sample {
             at: now,
             leader_commit,

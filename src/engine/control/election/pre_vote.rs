@@ -10,6 +10,9 @@ use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, Nanos, NodeId};
 
+/// Of this many attempts to get elected, the last is a log sync from a voter that has let all its turns pass.
+const SYNC_EVERY: u32 = 4;
+
 /// First interval between canvass requests, at the default leader timeout. It doubles up to the timeout.
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
 /// How long a canvass waits for all answers, at the default leader timeout.
@@ -139,6 +142,20 @@ pub(super) fn advise(
         _ if founds && !can_win(own_recency) => Advice::Wait,
         _ => Advice::Campaign { place },
     }
+}
+
+/// The members as if none with a newer log than `own` could lead. Such a log may end with an uncommitted list
+/// that takes the node's vote or priority. The node then never campaigns, and still refuses to vote for an older log.
+fn without_newer_rivals(
+    members: &[Member],
+    responses: &[Option<PreVoteReply>],
+    own: PreVoteReply,
+) -> Vec<Member> {
+    let demote = |(member, of): (&Member, &Option<PreVoteReply>)| {
+        let is_newer = of.is_some_and(|of| of.recency > own.recency);
+        Member { priority: if is_newer { 0 } else { member.priority }, ..*member }
+    };
+    members.iter().zip(responses).map(demote).collect()
 }
 
 /// Planted bug: a provisional voter counts as clean.
@@ -345,7 +362,20 @@ impl Election {
         let mutants = self.settings.mutants;
         let responses =
             discount_founders(members, &pre_candidate.responses, self.current_term.generation);
-        let advice = advise(members, self.own, &responses, mutants);
+        let mut advice = advise(members, self.own, &responses, mutants);
+        if self.attempts % SYNC_EVERY == SYNC_EVERY - 1
+            && let Advice::Campaign { place: 1.. } = advice
+            && let sync @ Advice::SyncLog { .. } = advise(
+                &without_newer_rivals(members, &responses, own),
+                self.own,
+                &responses,
+                mutants,
+            )
+        {
+            // It counts as an attempt, so that a sync which keeps failing displaces no campaign.
+            self.attempts = self.attempts.saturating_add(1);
+            advice = sync;
+        }
         if let Some(node) = blocking_member(members, self.own, &responses)
             && self.blocking_member.replace(node) != Some(node)
         {

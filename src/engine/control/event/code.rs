@@ -243,6 +243,9 @@ catalogue! {
     1156 MEMBER_LOG_RELEASED Warning
         "The disk is short of space, so retention deletes log that it kept for an absent or lagging member."
         "Start that member or remove it. Enlarge the disk if it should catch up from the log next time.",
+    1157 SNAPSHOT_NOT_STORED Warning
+        "The snapshot that this node fetches cannot be written, so the node does not catch up. It keeps trying. Repeated every minute."
+        "Free the space that the event names, or check the disk.",
     1160 DISK_LOW Warning
         "Free space in `node.data_dir` is below `disk.low_bytes`."
         "Free space, or enlarge the disk.",

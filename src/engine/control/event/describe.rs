@@ -1,6 +1,6 @@
 //! The code, the fields and the text of each event that the decision code reports.
 //!
-//! The events of the runtime are in `ops/telemetry/declared.rs`.
+//! The events of the runtime are in `src/admin/telemetry/declared.rs`.
 
 use core::fmt;
 

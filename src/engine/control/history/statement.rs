@@ -45,10 +45,11 @@ pub struct Statement {
 }
 
 impl Statement {
-    /// It stops nobody, and only asks for an answer.
+    /// It stops nobody, and only asks for an answer. That must be the answer which the node would get
+    /// if it ran, so it includes any doubt about this log's plan.
     #[must_use]
     pub fn of_stopped_node(log: &Summary) -> Self {
-        Self { log: *log, ..Self::default() }
+        Self { log: *log, heeds_doubts: true, ..Self::default() }
     }
 
     /// Whether the sender's history has a leader, or is about to elect one.

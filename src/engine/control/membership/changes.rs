@@ -22,7 +22,7 @@ use quorate_base::frame::members::{
 };
 use quorate_base::limits::{LISTED_MAX, NODES_MAX};
 use quorate_base::link::{ControlToCore, ListInForce, ListRequest, MemberProgress};
-use quorate_base::mutants::Mutants;
+use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Commit, Nanos, NodeId, Position, Sequence};
 
 #[doc(hidden)]
@@ -541,7 +541,7 @@ impl Changes {
             return;
         }
         if asked.proposed == Some(self.now.list) {
-            if known.commit.0 >= self.now.end {
+            if known.commit.0 >= self.now.end || self.mutants.has(Mutant::ReportChangeUncommitted) {
                 self.end(ChangeProgress::Done);
             }
             return;

@@ -19,6 +19,8 @@ use crate::segment::file::{file_bytes, file_offset, write_header, write_seal};
 use crate::segment::header::{Content, SegmentHeader};
 use crate::segment::reader::{Cause, FileBytes, FrameWalker, ReadFailure};
 use crate::segment::sync_marker::Seal;
+use crate::space::Limit;
+use crate::storage::unfinished::Unfinished;
 use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
 use quorate_base::frame::{FrameError, Predecessor};
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
@@ -182,14 +184,15 @@ impl<D: Disk> LogCopy<D> {
     fn enter(&mut self, header: SegmentHeader, seal: u64) -> io::Result<()> {
         let name = segment_name(header.before.position);
         let needed = file_bytes(header.segment_bytes) + SPARE_BYTES;
-        if self.disk.space_left()?.is_some_and(|left| left < needed) {
-            return Err(io::ErrorKind::StorageFull.into());
+        if let Some(no_room) = Limit::default().shortage(&self.disk, needed) {
+            return Err(no_room.into());
         }
-        let mut file = self.disk.create(&name)?;
+        let (unfinished, mut file) = Unfinished::create(&self.disk, &name)?;
         file.set_length(file_bytes(header.segment_bytes))?;
         write_header(&mut file, &header)?;
         file.sync()?;
         self.disk.sync_directory()?;
+        unfinished.keep();
         self.last = Some(LastSegment::new(file, header, seal));
         Ok(())
     }

@@ -11,7 +11,7 @@ use crate::storage::{Disk, DurableFile, parse_segment_name};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::levels::{
-    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER, LEVEL_10_MARKER,
 };
 use quorate_base::types::{
     Chain, Generation, GroupId, NodeId, Position, Sequence, Term, Timestamp,
@@ -20,9 +20,9 @@ use quorate_base::types::{
 /// Name of the file.
 pub const MANIFEST_NAME: &str = "backup.manifest";
 /// The newest version of the format. Version 2 adds output files, version 3 the files that
-/// describe the service, and versions 4 to 8 the markers of feature levels 5 to 9. A backup gets
+/// describe the service, and versions 4 to 9 the markers of feature levels 5 to 10. A backup gets
 /// the lowest version that covers its files.
-pub const MANIFEST_VERSION: u32 = 8;
+pub const MANIFEST_VERSION: u32 = 9;
 /// What the first line begins with.
 const FIRST_LINE_PREFIX: &str = "quorate backup ";
 /// What the last line begins with.
@@ -253,6 +253,8 @@ fn first_version_with(name: &str) -> Option<u32> {
         Some(7)
     } else if name == LEVEL_9_MARKER {
         Some(8)
+    } else if name == LEVEL_10_MARKER {
+        Some(9)
     } else {
         super::SIDE_FILES.contains(&name).then_some(3)
     }

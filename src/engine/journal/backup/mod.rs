@@ -49,7 +49,7 @@ use super::storage::DurableFile;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::levels::{
-    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER, LEVEL_10_MARKER,
 };
 use quorate_base::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
@@ -59,7 +59,8 @@ pub type Pace<'a> = dyn FnMut(usize) -> io::Result<()> + 'a;
 /// The lock file that marks a directory as in use. It is not part of a backup.
 const LOCK_NAME: &str = "lock";
 /// The small files that describe the log. A directory listing omits all but the markers.
-const SIDE_FILES: &[&str] = &[
+#[doc(hidden)]
+pub const SIDE_FILES: &[&str] = &[
     description::OF_BACKUP,
     service_name::FILE,
     replay_hashes::HASHES_NAME,
@@ -68,6 +69,7 @@ const SIDE_FILES: &[&str] = &[
     LEVEL_7_MARKER,
     LEVEL_8_MARKER,
     LEVEL_9_MARKER,
+    LEVEL_10_MARKER,
 ];
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;

@@ -80,10 +80,10 @@ pub fn restore<S: Disk, T: Disk>(
     pace: &mut Pace<'_>,
 ) -> Result<Restored, BackupError> {
     let manifest = verify_for(from, restoring, pace)?;
-    prepare(to)?;
+    let unfinished = prepare(to)?;
     let mut work = Work { from, to, manifest: &manifest, group: restoring.group, pace };
     let end = if restoring.as_new_group { work.chain_anew()? } else { work.copy_all()? };
-    conclude(to, end.position)?;
+    unfinished.conclude(end.position)?;
     Ok(Restored { manifest, end })
 }
 
@@ -111,11 +111,39 @@ pub(super) fn verify_for<S: Disk>(
     Ok(manifest)
 }
 
+/// The owner of a restore's files. Dropping it before [`UnfinishedRestore::conclude`] removes them. The marker stays,
+/// so that the node does not start as a new one.
+pub(super) struct UnfinishedRestore<'a, T: Disk>(Option<&'a T>);
+
+impl<T: Disk> UnfinishedRestore<'_, T> {
+    /// Records the end of the log, makes the file names durable and then removes the marker, after which
+    /// a node may start.
+    pub(super) fn conclude(mut self, end: Position) -> Result<(), BackupError> {
+        let to = self.0.expect("only this call takes it");
+        Description::record_restored_end(to, end).map_err(failed("writing", OF_BACKUP))?;
+        // Once the marker may be gone, no file may be missing.
+        self.0 = None;
+        to.sync_directory()
+            .and_then(|()| to.remove(RESTORE_MARK))
+            .and_then(|()| to.sync_directory())
+            .map_err(failed("finishing", "the data directory"))
+    }
+}
+
+impl<T: Disk> Drop for UnfinishedRestore<'_, T> {
+    fn drop(&mut self) {
+        if let Some(to) = self.0 {
+            let _ = begin(to); // otherwise the next attempt clears the directory
+        }
+    }
+}
+
 /// Marks the directory as unfinished, and leaves nothing else in it.
-pub(super) fn prepare<T: Disk>(to: &T) -> Result<(), BackupError> {
+pub(super) fn prepare<T: Disk>(to: &T) -> Result<UnfinishedRestore<'_, T>, BackupError> {
     begin(to)?;
     let remove = |name: &&str| small_file::remove(to, name).map_err(failed("removing", name));
-    SIDE_FILES.iter().try_for_each(remove)
+    SIDE_FILES.iter().try_for_each(remove)?;
+    Ok(UnfinishedRestore(Some(to)))
 }
 
 /// Checks that the directory is empty and creates the marker, or clears an interrupted restore.
@@ -137,16 +165,6 @@ fn begin<T: Disk>(to: &T) -> Result<(), BackupError> {
     }
     let mut mark = to.create(RESTORE_MARK).map_err(failed("creating", RESTORE_MARK))?;
     mark.sync().and_then(|()| to.sync_directory()).map_err(failed("writing", RESTORE_MARK))
-}
-
-/// Records the end of the log, makes the file names durable and then removes the marker, after which
-/// a node may start.
-pub(super) fn conclude<T: Disk>(to: &T, end: Position) -> Result<(), BackupError> {
-    Description::record_restored_end(to, end).map_err(failed("writing", OF_BACKUP))?;
-    to.sync_directory()
-        .and_then(|()| to.remove(RESTORE_MARK))
-        .and_then(|()| to.sync_directory())
-        .map_err(failed("finishing", "the data directory"))
 }
 
 /// The entry that ends at each snapshot's position in the new log, once it has been written.

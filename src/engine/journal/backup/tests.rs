@@ -207,6 +207,17 @@ fn a_log_that_ends_with_a_full_segment_is_backed_up_and_goes_on() {
 }
 
 #[test]
+fn restore_that_does_not_fit_leaves_only_its_marker() {
+    let (backup, _) = take_all(&mut source(3, &[]));
+    let to = MemoryDisk::new();
+    to.set_volume(2 * SEGMENT);
+    restore(&backup, &to, &restoring(GROUP), &mut |_| Ok(())).unwrap_err();
+    assert_eq!(to.list().unwrap(), [RESTORE_MARK]);
+    to.set_space(None);
+    restore(&backup, &to, &restoring(GROUP), &mut |_| Ok(())).unwrap();
+}
+
+#[test]
 fn files_purged_during_a_backup_are_still_copied() {
     let snapshots = [SEGMENT + 100, 2 * SEGMENT + 100];
     let mut begun_anew = 0;
@@ -453,11 +464,11 @@ fn changed_or_truncated_manifest_is_rejected() {
         text[at] ^= 1;
         assert!(Manifest::decode(&text).is_err(), "byte {at}");
     }
-    for found in ["0", "9", "11"] {
+    for found in ["0", "10", "11"] {
         let other = String::from_utf8(text.clone()).unwrap();
         let other = other.replacen("quorate backup 1", &format!("quorate backup {found}"), 1);
         let said = Manifest::decode(other.as_bytes()).unwrap_err().to_string();
-        let expected = format!("backup.manifest: backup format {found}, this program reads 1 to 8");
+        let expected = format!("backup.manifest: backup format {found}, this program reads 1 to 9");
         assert_eq!(said, expected);
     }
     let said = Manifest::decode(b"something else\n").unwrap_err();

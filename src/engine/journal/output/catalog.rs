@@ -14,6 +14,7 @@ use super::salvage::Salvage;
 use super::scan::Scan;
 use super::{FIRST_FILL, GenerationEnd, Mark, OutputEvent, OutputSettings};
 use crate::Disk;
+use crate::space::NoRoom;
 use quorate_base::frame::collected;
 use quorate_base::frame::lineage::{Fork, Lineage, Stamp, TermRecord};
 use quorate_base::frame::output::StreamName;
@@ -47,10 +48,13 @@ impl Store {
     /// The reserve is for the node state and snapshots, without which the log cannot be trimmed.
     pub(super) fn check_space(&self, disk: &impl Disk, bytes: u64) -> io::Result<()> {
         let reserve = self.settings.reserve_bytes;
-        if reserve > 0 && disk.space_left()?.is_some_and(|left| left < reserve + bytes) {
-            return Err(io::ErrorKind::StorageFull.into());
+        let free = if reserve > 0 { disk.space_left()? } else { None };
+        match free.filter(|&free| free < reserve + bytes) {
+            Some(free_bytes) => {
+                Err(NoRoom { needed_bytes: bytes, free_bytes, reserved_bytes: reserve }.into())
+            }
+            None => Ok(()),
         }
-        Ok(())
     }
 
     pub(super) fn report(&self, event: OutputEvent) {

@@ -13,6 +13,7 @@ use super::purged::record_purged;
 use super::salvage::{Salvage, salvage};
 use super::scan::Scan;
 use super::{OutputEvent, RETRY_NS, index_name, output_segment_name, remove_if_present};
+use crate::storage::unfinished::Unfinished;
 use crate::{Disk, DurableFile};
 use quorate_base::types::{Nanos, Timestamp};
 
@@ -245,10 +246,9 @@ pub(super) fn write_index(
     spans: &[Span],
     time: Timestamp,
 ) -> io::Result<()> {
-    let temporary = format!("{}.new", index_name(segment));
-    remove_if_present(disk, &temporary)?;
-    let mut file = disk.create(&temporary)?;
+    let name = index_name(segment);
+    let (temporary, mut file) = Unfinished::replace(disk, &format!("{name}.new"))?;
     file.write_at(&encode_index(spans, time), 0)?;
     file.sync()?;
-    disk.rename(&temporary, &index_name(segment))
+    temporary.rename(&name)
 }

@@ -66,6 +66,8 @@ pub(super) struct Queue {
     pub(super) synced: AtomicU64,
     /// The log after this position is needed to fill a hole.
     pub(super) needed: AtomicU64,
+    /// A deletion waits for the outputs up to this position.
+    pub(super) required: AtomicU64,
     /// A segment has been lost since the writer's last step.
     pub(super) writer_alerted: AtomicBool,
     core_waits: AtomicBool,
@@ -112,6 +114,7 @@ impl Queue {
             published: AtomicU64::new(0),
             synced: AtomicU64::new(0),
             needed: AtomicU64::new(u64::MAX),
+            required: AtomicU64::new(0),
             writer_alerted: AtomicBool::new(false),
             core_waits: AtomicBool::new(false),
             watcher: OnceLock::new(),
@@ -410,6 +413,25 @@ impl OutputFloor {
             let published = queue.published.load(Acquire).min(position.0);
             queue.synced.load(Acquire) >= published && queue.needed.load(Acquire) >= position.0
         })
+    }
+
+    /// As [`OutputFloor::covers`], for a caller that frees space once it does. The missing outputs may then be written
+    /// into the reserve, because the two would otherwise wait for each other.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn require(&self, position: Position) -> bool {
+        let is_covered = self.covers(position);
+        if let Some(history) = self.0.as_ref().filter(|_| !is_covered) {
+            history.0.queue.required.fetch_max(position.0, Release);
+        }
+        is_covered
+    }
+
+    /// Whether the log before `position` is needed to fill a hole.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_hole_before(&self, position: Position) -> bool {
+        self.0.as_ref().is_some_and(|history| history.0.queue.needed.load(Acquire) < position.0)
     }
 
     #[must_use]

@@ -421,6 +421,20 @@ fn a_disk_that_stays_full_leaves_a_hole_and_does_not_block_the_core() {
 }
 
 #[test]
+fn dropping_messages_does_not_release_the_log_of_earlier_ones_that_are_not_synced() {
+    let mut rig = filled(settings(), 100);
+    publish(&mut rig, 101..=110);
+    rig.store.writer.flush(rig.now);
+    rig.disk.set_space(Some(0));
+    publish(&mut rig, 111..=3000);
+    assert_eq!(events(&rig).matches("Dropped").count(), 1);
+    let written = Position(110 * 64);
+    assert!(!rig.store.floor().covers(written));
+    rig.settle();
+    assert!(rig.store.floor().covers(written));
+}
+
+#[test]
 fn a_full_queue_holds_the_core_back_until_it_is_drained() {
     let mut rig = Rig::new();
     rig.producer.new_stream(TRADES);
@@ -499,4 +513,27 @@ fn writer_prepares_the_queue_ahead_of_the_core_from_the_first_message_on() {
     }
     assert_eq!(prepared_bytes(&mut rig), 8 * MIB);
     assert_eq!(rig.read(TRADES, 2).0, vec![large; 120]);
+}
+
+#[test]
+fn only_output_for_which_a_deletion_waits_is_written_into_the_reserve() {
+    let mut rig = filled(OutputSettings { reserve_bytes: 1 << 20, ..settings() }, 3);
+    let floor = rig.store.floor();
+    rig.disk.set_volume(1 << 19);
+    rig.publish(TRADES, b"");
+    let snapshot = rig.mark.position;
+    rig.settle();
+    let failure = rig.store.events.try_iter().find_map(|event| match event {
+        OutputEvent::Failed { error, .. } => Some(error.to_string()),
+        _ => None,
+    });
+    let failure = failure.unwrap();
+    assert!(failure.contains("524288 are free, which is less than the 1048576"), "{failure}");
+    assert!(!floor.require(snapshot));
+    rig.settle();
+    assert!(floor.require(snapshot));
+
+    rig.publish(TRADES, b"later");
+    rig.settle();
+    assert!(!floor.covers(rig.mark.position));
 }

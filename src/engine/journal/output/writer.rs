@@ -6,10 +6,11 @@ use std::io;
 use std::sync::Arc;
 
 use super::catalog::{Catalog, Segment, Store};
-use super::format::{BlockBuilder, BlockInfo, RUN_HEADER_BYTES, RunAt, Span};
+use super::format::{BLOCK_HEADER_BYTES, BlockBuilder, BlockInfo, RUN_HEADER_BYTES, RunAt, Span};
 use super::{
     Mark, OutputEvent, RETRY_NS, UNINDEXED_SEGMENTS_MAX, output_segment_name, remove_if_present,
 };
+use crate::space::NoRoom;
 use crate::{Disk, DurableFile};
 use quorate_base::types::{Nanos, Timestamp};
 
@@ -130,7 +131,7 @@ impl<D: Disk> OutputWriter<D> {
         if !(rolls || block_is_due) || (self.failing && now < self.not_before) {
             return false;
         }
-        let result = store.check_space(&self.disk, unwritten_bytes);
+        let result = self.check_space(unwritten_bytes);
         let result = result.and_then(|()| if rolls { self.start_segment() } else { Ok(()) });
         match result.and_then(|()| if block_is_due { self.write_block() } else { Ok(()) }) {
             Ok(()) => (self.failing, self.dropping) = (false, false),
@@ -168,6 +169,16 @@ impl<D: Disk> OutputWriter<D> {
         self.store.queue.writer_is_due() || self.store.queue.writer_alerted.load(Ordering::SeqCst)
     }
 
+    /// A block for which a deletion waits may take half of what is left of the reserve.
+    fn check_space(&self, unwritten_bytes: u64) -> io::Result<()> {
+        // A block without messages still records how far the log has been applied.
+        let bytes = BLOCK_HEADER_BYTES as u64 + unwritten_bytes;
+        let Err(error) = self.store.check_space(&self.disk, bytes) else { return Ok(()) };
+        let required = self.store.queue.required.load(Ordering::Acquire);
+        let fits = NoRoom::of(&error).is_some_and(|it| bytes <= it.free_bytes / 2);
+        if fits && self.written.position.0 < required { Ok(()) } else { Err(error) }
+    }
+
     fn is_full(&self) -> bool {
         self.current.as_ref().is_none_or(|current| {
             current.bytes - current.start_bytes >= self.store.settings.segment_bytes
@@ -198,7 +209,8 @@ impl<D: Disk> OutputWriter<D> {
             self.store.report(OutputEvent::Dropped { messages });
         }
         self.leave_hole(catalog);
-        self.store.queue.synced.fetch_max(catalog.mark.position.0, Ordering::Release);
+        // The hole keeps only the log after the last block, so the maintainer must still sync that block.
+        catalog.written = catalog.mark.position;
     }
 
     /// Continues at the catalog's counters, whatever the files hold.

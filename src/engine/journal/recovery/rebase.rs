@@ -196,10 +196,12 @@ impl Rebase {
         let old = &self.snapshot;
         let reader = SnapshotReader::open(disk, old.group, old.before.position);
         let (mut reader, mut pace) = (reader.map_err(io::Error::other)?, |_| Ok(()));
-        let mut writer = SnapshotWriter::create(disk, self.start, &mut pace)?;
-        io::copy(&mut reader, &mut writer)?;
-        reader.finish()?;
-        writer.finish(Stamp { before: self.start, ..old.clone() }).map(drop)
+        let written = SnapshotWriter::write_whole(disk, self.start, &mut pace, |writer| {
+            io::copy(&mut reader, writer)?;
+            reader.finish()?;
+            Ok(Stamp { before: self.start, ..old.clone() })
+        });
+        written.map(drop)
     }
 
     /// A start could not tell the messages of lost entries from those of kept ones, because both then

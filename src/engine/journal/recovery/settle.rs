@@ -17,6 +17,7 @@ use crate::segment::file::{file_bytes, file_offset, seal_base, write_seal, write
 use crate::segment::header::{Content, SegmentHeader};
 use crate::segment::reader::FileBytes;
 use crate::segment::sync_marker::Seal;
+use crate::storage::unfinished::Unfinished;
 use crate::storage::{Disk, DurableFile, SegmentMemory, segment_name};
 use crate::sync::truncate::quarantine;
 use quorate_base::frame::Predecessor;
@@ -251,7 +252,8 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
     ) -> Result<(), RecoveryError> {
         let name = segment_name(base);
         let new = format!("{name}{NEW_SUFFIX}");
-        let mut file = self.disk.create(&new).map_err(io_error("creating", &new))?;
+        let (unfinished, mut file) =
+            Unfinished::create(self.disk, &new).map_err(io_error("creating", &new))?;
         let header = SegmentHeader {
             content: Content::Segment,
             group: self.settings.group,
@@ -263,7 +265,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         let written = io_error("writing", &new);
         self.fill_file(&mut file, base, &header, sealed).map_err(written)?;
         drop(file);
-        self.disk.rename(&new, &name).map_err(io_error("renaming", &new))
+        unfinished.rename(&name).map_err(io_error("renaming", &new))
     }
 
     fn fill_file(
@@ -344,10 +346,13 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
             return Ok(());
         }
         let name = segment_name(base);
-        let mut file = self.disk.create(&name).map_err(io_error("creating", &name))?;
+        let (unfinished, mut file) =
+            Unfinished::create(self.disk, &name).map_err(io_error("creating", &name))?;
         write_zeroes(&mut file, 0, file_bytes(self.settings.segment_bytes))
             .and_then(|()| file.sync())
-            .map_err(io_error("preparing", &name))
+            .map_err(io_error("preparing", &name))?;
+        unfinished.keep();
+        Ok(())
     }
 
     fn sync_directory(&self) -> Result<(), RecoveryError> {

@@ -170,6 +170,11 @@ impl<F: DurableFile> Given<F> {
         self.position
     }
 
+    /// The bytes that have arrived, and are written once their block is complete.
+    pub(super) fn buffered_bytes(&self) -> u64 {
+        self.rest.len() as u64
+    }
+
     /// Abandons the transfer. If the file cannot be removed now, the next start removes it.
     pub fn discard<D: Disk<File = F>>(self, disk: &D) {
         let _ = disk.remove(&new_name(self.position));

@@ -34,6 +34,8 @@ use super::segment::header::{Content, SEAL_OFFSETS, SegmentHeader};
 use super::segment::reader::{FrameWalker, LogBytes, follow_chain};
 use super::segment::sync_marker::Seal;
 use super::storage::{Disk, DurableFile, segment_name};
+use crate::space::Demand;
+use crate::storage::unfinished::Unfinished;
 use quorate_base::frame::{Kind, Predecessor, check_frame, span};
 use quorate_base::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, LANE_PIECE_BYTES, SEAL_BYTES, SEGMENT_HEADER_BYTES,
@@ -324,6 +326,14 @@ impl Repair {
         Patched { files: LogFiles::new(disk, self.segment_bytes), patches: &self.patches }
     }
 
+    /// The space that [`Repair::swap`] takes: a copy of each corrupt file, and its replacement.
+    fn demand(&self) -> Demand {
+        let copies = self.files * file_bytes(self.segment_bytes);
+        let is_in_place = matches!(self.far, FarSide::Written(_));
+        let replaced = if is_in_place { 0 } else { file_bytes(self.segment_bytes) };
+        Demand { bytes: copies + replaced, returned_bytes: replaced }
+    }
+
     /// Replaces each corrupt file with its repaired version, in log order, and keeps a copy of the
     /// corrupt one in `quarantine/`.
     ///
@@ -350,9 +360,11 @@ impl Repair {
     /// no other thread writes to it, and the header fields have their own sector.
     fn fill_gaps<D: Disk>(&self, disk: &D) -> io::Result<Mended> {
         let (base, name) = (self.base, segment_name(self.base));
-        let kept_at = Some(keep_aside(disk, &name, self.segment_bytes)?);
+        let copy = keep_aside(disk, &name, self.segment_bytes)?;
         let mut file = disk.open(&name)?;
         let mut before = Vec::new();
+        // From the first write on, the copy is the only record of the corrupt bytes.
+        let kept_at = Some(copy.keep());
         if self.own_header(disk)?.is_none() {
             before.push((0, read_as_it_is(&file, 0, SECTOR_BYTES)));
             write_header(&mut file, &self.new_header(self.start, self.generation))?;
@@ -388,27 +400,15 @@ impl Repair {
         let base = part.base;
         let name = segment_name(base);
         let page = read_page(disk, &name)?;
-        let kept_at =
+        let copy =
             page.is_some().then(|| keep_aside(disk, &name, self.segment_bytes)).transpose()?;
-        let new = format!("{name}{NEW_SUFFIX}");
-        let mut file = match disk.create(&new) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-                disk.remove(&new)?;
-                disk.create(&new)?
-            }
-            other => other?,
-        };
-        let written = self.fill(disk, &mut file, part, &page.unwrap_or([0; SEGMENT_HEADER_BYTES]));
+        let (new, mut file) = Unfinished::replace(disk, &format!("{name}{NEW_SUFFIX}"))?;
+        let page = page.unwrap_or([0; SEGMENT_HEADER_BYTES]);
+        let (end, generation) = self.fill(disk, &mut file, part, &page)?;
         drop(file);
-        let (end, generation) = match written {
-            Ok(written) => written,
-            Err(error) => {
-                // A partial file is useless, and its space may be needed.
-                let _ = disk.remove(&new);
-                return Err(error);
-            }
-        };
-        disk.rename(&new, &name)?;
+        // Until here the corrupt file is in place, and every attempt would leave another copy of it.
+        let kept_at = copy.map(Unfinished::keep);
+        new.rename(&name)?;
         disk.sync_directory()?;
         let peer_bytes = self.peer_bytes(part);
         Ok((Mended { base, kept_at, peer_bytes }, end, generation))
@@ -600,7 +600,11 @@ fn read_as_it_is<F: DurableFile>(file: &F, at: u64, length: usize) -> Vec<u8> {
 }
 
 /// Durably copies a file to `quarantine/`, with zeros for unreadable sectors.
-fn keep_aside<D: Disk>(disk: &D, name: &str, segment_bytes: u64) -> io::Result<String> {
+fn keep_aside<'a, D: Disk>(
+    disk: &'a D,
+    name: &str,
+    segment_bytes: u64,
+) -> io::Result<Unfinished<'a, D>> {
     let names = disk.list()?;
     let mut kept = format!("quarantine/damaged-{name}");
     let mut number = 1;
@@ -608,19 +612,15 @@ fn keep_aside<D: Disk>(disk: &D, name: &str, segment_bytes: u64) -> io::Result<S
         kept = format!("quarantine/damaged-{number}-{name}");
         number += 1;
     }
-    let copied = copy(disk, name, &kept, segment_bytes);
-    if copied.is_err() {
-        let _ = disk.remove(&kept);
-    }
-    copied?;
+    let file = disk.open(name)?;
+    let (unfinished, target) = Unfinished::create(disk, &kept)?;
+    copy(&file, target, segment_bytes)?;
     disk.sync_directory()?;
-    Ok(kept)
+    Ok(unfinished)
 }
 
-fn copy<D: Disk>(disk: &D, name: &str, kept: &str, segment_bytes: u64) -> io::Result<()> {
-    let file = disk.open(name)?;
+fn copy<F: DurableFile>(file: &F, mut copy: F, segment_bytes: u64) -> io::Result<()> {
     let length = file.length()?.min(file_bytes(segment_bytes));
-    let mut copy = disk.create(kept)?;
     let mut buffer = vec![0; PIECE_BYTES];
     let mut at = 0;
     while at < length {

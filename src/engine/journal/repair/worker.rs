@@ -16,6 +16,7 @@ use std::io;
 use super::by_snapshot::{Covered, Given, OwnLog};
 use super::scrub::{ScrubEvent, ScrubSettings, Scrubber, Wrong};
 use super::{FarSide, Mended, Repair, RepairError, RepairStep, certain_in};
+use crate::space::{Budget, Demand, Limit, LimitedDisk, LogReserve};
 use crate::storage::{Disk, segment_name};
 use quorate_base::frame::Predecessor;
 use quorate_base::link::{RepairCommand, RepairReport, Shared, SnapshotPiece, SnapshotTaken};
@@ -32,6 +33,9 @@ pub struct RepairWorker<D: Disk> {
     repair: Option<Repair>,
     /// A snapshot being received, to supersede a segment that no peer retains.
     given: Option<Given<D::File>>,
+    budget: Budget,
+    /// What the work in progress must leave free.
+    limit: Limit,
     /// A snapshot has arrived and `take_brought` has not reported it yet.
     brought: bool,
     /// The certain end of the log, if the node is stopped.
@@ -54,6 +58,8 @@ impl<D: Disk + Clone> RepairWorker<D> {
             scrub,
             repair: None,
             given: None,
+            budget: Budget::default(),
+            limit: Limit::default(),
             brought: false,
             certain: None,
             goes_on: false,
@@ -63,10 +69,20 @@ impl<D: Disk + Clone> RepairWorker<D> {
         }
     }
 
+    /// Makes repairs leave this space to the log of the running node.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn reserving(mut self, reserve: LogReserve) -> Self {
+        self.budget = Budget::new(reserve);
+        self
+    }
+
     /// Declares that the node is stopped and its log is certain up to `certain`. The file that
     /// contains that position may then be replaced too.
     pub fn not_running(&mut self, certain: Predecessor) {
         self.certain = Some(certain);
+        // The log cannot grow before it is repaired.
+        self.budget = Budget::default();
     }
 
     /// Whether a file is being repaired.
@@ -157,17 +173,20 @@ impl<D: Disk + Clone> RepairWorker<D> {
                 if let Some(other) = other {
                     other.discard(&self.disk);
                 }
-                Given::begin(&self.disk, piece.position)
+                let admitted = self.admit(Demand { bytes: piece.total, returned_bytes: 0 });
+                admitted.and_then(|()| Given::begin(&self.disk, piece.position))
             }
         };
         let taken = given.and_then(|mut given| {
-            let taken = given.take(&self.log(), piece);
+            let bytes = given.buffered_bytes() + piece.bytes.len() as u64;
+            let has_room = self.limit.check(&self.disk, bytes);
+            let taken = has_room.and_then(|_| given.take(&self.log(), piece));
             if matches!(taken, Ok(SnapshotTaken::Part { .. })) {
                 self.given = Some(given);
             } else if !matches!(taken, Ok(SnapshotTaken::Whole(_))) {
                 given.discard(&self.disk);
             }
-            taken
+            taken.map_err(|error| self.budget.explain(&self.disk, self.limit, piece.total, error))
         });
         match taken {
             Ok(what) => {
@@ -176,6 +195,15 @@ impl<D: Disk + Clone> RepairWorker<D> {
             }
             Err(error) => self.failed(base, error.to_string()),
         }
+    }
+
+    /// Sets the limit for work that begins.
+    fn admit(&mut self, mut demand: Demand) -> io::Result<()> {
+        if self.budget.reserve.awaits_repair(&self.disk, self.scrub.reach()) {
+            demand.returned_bytes = u64::MAX;
+        }
+        self.limit = self.budget.admit(&self.disk, demand)?;
+        Ok(())
     }
 
     fn examine(&mut self, base: Position) {
@@ -224,7 +252,13 @@ impl<D: Disk + Clone> RepairWorker<D> {
         if self.is_purged(base) {
             return;
         }
-        match repair.swap(&self.disk) {
+        let demand = repair.demand();
+        let swapped = self.admit(demand).and_then(|()| {
+            let swapped = repair.swap(&LimitedDisk::new(&self.disk, self.limit));
+            swapped
+                .map_err(|error| self.budget.explain(&self.disk, self.limit, demand.bytes, error))
+        });
+        match swapped {
             Ok(mended) => {
                 // Report the requested segment last, because its report ends the repair.
                 for Mended { base, kept_at, peer_bytes: bytes } in mended.into_iter().rev() {

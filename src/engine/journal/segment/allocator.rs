@@ -23,7 +23,7 @@ use std::io;
 
 use super::file::{file_bytes, write_zeroes};
 use super::recycling;
-use crate::snapshot::history;
+use crate::space::reclaim;
 use crate::storage::{Disk, DurableFile, HotTier, segment_name};
 use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::limits::HOT_SEGMENTS_MAX;
@@ -301,9 +301,8 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
         if left.is_none_or(|left| left >= self.needed_bytes()) {
             return Ok(left);
         }
-        // Retention tries too, and reports a failure, but its thread may be writing a snapshot.
-        let _ = recycling::remove_spares(&self.disk);
-        let _ = history::clear(&self.disk);
+        // Retention's thread may be writing a snapshot.
+        reclaim(&self.disk);
         self.disk.space_left()
     }
 

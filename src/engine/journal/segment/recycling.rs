@@ -67,7 +67,7 @@ impl Spares {
     }
 }
 
-pub(super) fn remove_spares(disk: &impl Disk) -> io::Result<()> {
+pub(crate) fn remove_spares(disk: &impl Disk) -> io::Result<()> {
     disk.list()?.iter().filter(|name| is_spare(name)).try_for_each(|name| remove(disk, name))
 }
 

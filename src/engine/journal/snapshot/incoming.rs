@@ -18,6 +18,7 @@
 //! * Both files are durable under temporary names before the node stops and calls [`adopt`], whose
 //!   second rename is the commit point.
 //! * The next start ([`install`]) verifies both files again before it removes the old log.
+//! * A transfer that runs out of space is removed. One that has stopped stays only while the log has room.
 
 #[cfg(test)]
 mod tests;
@@ -34,12 +35,13 @@ use crate::segment::file::{file_bytes, seal_base, write_seal, write_zeroes};
 use crate::segment::header::{Content, SegmentHeader};
 use crate::segment::reader::{FileBytes, follow_chain};
 use crate::segment::sync_marker::Seal;
+use crate::space::{Budget, Demand, Limit, LogReserve, is_full, size_of_file};
 use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
 use quorate_base::frame::Predecessor;
 use quorate_base::limits::{SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
 pub use quorate_base::link::{SnapshotPiece as Piece, SnapshotTaken as Taken};
 use quorate_base::mutants::{Mutant, Mutants};
-use quorate_base::types::{Commit, CutEpoch, GroupId, Position};
+use quorate_base::types::{Commit, CutEpoch, GroupId, Nanos, Position};
 
 /// The folder in the data directory that holds incoming snapshots.
 pub const INCOMING_FOLDER: &str = "incoming/";
@@ -47,6 +49,10 @@ pub const INCOMING_FOLDER: &str = "incoming/";
 const PART_SUFFIX: &str = ".part";
 /// Bytes written between two syncs.
 const SYNC_BYTES: u64 = 1024 * 1024;
+/// The time between two checks whether the log needs the space of a transfer, ns.
+const REVIEW_NS: u64 = 250 * Nanos::MILLISECOND;
+/// A transfer without a new piece for this long has stopped, ns. It allows for the slowest link.
+const STOPPED_NS: u64 = 30 * Nanos::SECOND;
 
 /// Identifies the log that snapshots are transferred for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,6 +92,8 @@ pub(super) fn total_bytes(stamp: &Stamp, position: Position, segment_bytes: u64)
 pub struct Incoming<F> {
     settings: IncomingSettings,
     open: Option<Open<F>>,
+    budget: Budget,
+    review_at: Nanos,
 }
 
 #[derive(Debug)]
@@ -101,6 +109,10 @@ struct Open<F> {
     snapshot: F,
     segment: Option<F>,
     unsynced: u64,
+    /// What the transfer must leave free, once it has been admitted.
+    limit: Option<Limit>,
+    /// The time and the end of the log at the first review after the last piece.
+    idle_since: Option<(Nanos, Position)>,
 }
 
 /// Why a piece was rejected.
@@ -119,7 +131,43 @@ impl<F: DurableFile> Incoming<F> {
     /// A receiver with no transfer in progress.
     #[must_use]
     pub fn new(settings: IncomingSettings) -> Self {
-        Self { settings, open: None }
+        Self { settings, open: None, budget: Budget::default(), review_at: Nanos(0) }
+    }
+
+    /// Makes transfers leave this space to the log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reserving(self, reserve: LogReserve) -> Self {
+        Self { budget: Budget::new(reserve), ..self }
+    }
+
+    /// Removes a transfer that has stopped, if the log lacks room. Call it regularly, with the end of the log.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    #[doc(hidden)]
+    pub fn review<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        now: Nanos,
+        log_end: Position,
+    ) -> io::Result<()> {
+        if now < self.review_at {
+            return Ok(());
+        }
+        self.review_at = now.plus(REVIEW_NS);
+        let has_stopped = self.open.as_mut().is_none_or(|open| {
+            let (since, end_then) = *open.idle_since.get_or_insert((now, log_end));
+            // The node is about to adopt a complete transfer. A log that grows has no use for one.
+            open.end < open.total && (log_end > end_then || now.since(since) >= STOPPED_NS)
+        });
+        if has_stopped
+            && self.budget.reserve.is_reached_by(disk, 0)
+            && disk.list()?.iter().any(|name| is_incoming_part(name))
+        {
+            self.discard(disk)?;
+        }
+        Ok(())
     }
 
     /// Returns the progress of the transfer, including valid blocks stored before a restart.
@@ -157,7 +205,7 @@ impl<F: DurableFile> Incoming<F> {
         let mut from = 0;
         loop {
             let open = self.open.as_ref().map_or(0, |open| open.end);
-            match self.take(disk, &Piece { position, total, from, bytes: piece }) {
+            match self.store(disk, &Piece { position, total, from, bytes: piece }) {
                 Ok(Taken::Part { end, .. }) if end > open => from = end,
                 _ => break,
             }
@@ -191,7 +239,7 @@ impl<F: DurableFile> Incoming<F> {
     pub fn discard<D: Disk<File = F>>(&mut self, disk: &D) -> io::Result<()> {
         self.open = None;
         let names = disk.list()?;
-        let parts = names.iter().filter(|name| name.starts_with(INCOMING_FOLDER) && is_part(name));
+        let parts = names.iter().filter(|name| is_incoming_part(name));
         parts.map(String::as_str).try_for_each(|name| disk.remove(name))?;
         disk.sync_directory()
     }
@@ -218,6 +266,8 @@ impl<F: DurableFile> Incoming<F> {
             snapshot,
             segment: None,
             unsynced: 0,
+            limit: None,
+            idle_since: None,
         });
         Ok(())
     }
@@ -225,21 +275,72 @@ impl<F: DurableFile> Incoming<F> {
     /// Accepts a piece if it is the next one. The first piece of another snapshot restarts the transfer.
     ///
     /// # Errors
-    /// Any I/O error. The bytes that could not be written are requested again.
+    /// Any I/O error. The bytes that could not be written are requested again. After a lack of space, that is all of them.
     pub fn take<D: Disk<File = F>>(&mut self, disk: &D, piece: &Piece) -> io::Result<Taken> {
-        let known = self
-            .open
-            .as_ref()
-            .is_some_and(|open| (open.position, open.total) == (piece.position, piece.total));
-        if !known {
-            if piece.from > 0 {
+        let segment_bytes = self.settings.segment_bytes;
+        // The rest of the segment is filled with zeros.
+        let zeros =
+            file_bytes(segment_bytes).saturating_sub(log_bytes(piece.position, segment_bytes));
+        let needed = piece.total.saturating_add(zeros);
+        let is_known =
+            |open: &&Open<F>| (open.position, open.total) == (piece.position, piece.total);
+        let limit = match self.open.as_ref().filter(is_known) {
+            Some(Open { limit: Some(limit), .. }) => *limit,
+            Some(Open { end, .. }) => self.admit(disk, needed.saturating_sub(*end))?,
+            None if piece.from > 0 => {
+                // A piece that was in flight when space ran out must not pass for a sign that the source lacks the snapshot.
+                if self.budget.has_failed() {
+                    self.admit(disk, needed)?;
+                }
                 return self.resume(disk);
             }
-            self.discard(disk)?;
-            self.begin(disk, piece.position, piece.total)?;
+            None => {
+                if !self.budget.has_failed() {
+                    self.discard(disk)?;
+                }
+                let limit = self.admit(disk, needed)?;
+                self.begin(disk, piece.position, piece.total)?;
+                limit
+            }
+        };
+        let mut bytes = 0;
+        if let Some(open) = self.open.as_mut().filter(|open| open.end == piece.from) {
+            open.limit = Some(limit);
+            open.idle_since = None;
+            // The piece may complete a block whose start has only been buffered.
+            bytes = (open.rest.len() + piece.bytes.len()) as u64;
+            if open.end + piece.bytes.len() as u64 == open.total {
+                bytes += zeros;
+            }
         }
+        let has_room = if bytes > 0 { limit.check(disk, bytes) } else { Ok(0) };
+        match has_room.and_then(|_| self.store(disk, piece)) {
+            Err(error) if is_full(&error) => {
+                self.discard(disk)?;
+                Err(self.budget.explain(disk, limit, needed, error))
+            }
+            taken => taken,
+        }
+    }
+
+    /// Decides whether `bytes` more fit. The snapshot replaces this node's log and snapshots, so it may borrow their size.
+    fn admit<D: Disk<File = F>>(&mut self, disk: &D, bytes: u64) -> io::Result<Limit> {
+        let names = disk.list()?;
+        let segments = names.iter().filter_map(|name| parse_segment_name(name)).count() as u64;
+        let older = names.iter().filter(|name| parse_snapshot_name(name).is_some());
+        let returned_bytes = segments * file_bytes(self.settings.segment_bytes)
+            + older.map(|name| size_of_file(disk, name)).sum::<u64>();
+        let admitted = self.budget.admit(disk, Demand { bytes, returned_bytes });
+        if admitted.is_err() && names.iter().any(|name| is_incoming_part(name)) {
+            self.discard(disk)?;
+        }
+        admitted
+    }
+
+    /// Writes a piece of the open transfer, if it is the next one.
+    fn store<D: Disk<File = F>>(&mut self, disk: &D, piece: &Piece) -> io::Result<Taken> {
         let settings = self.settings;
-        let Some(open) = &mut self.open else { return self.resume(disk) };
+        let Some(open) = &mut self.open else { return Err(ErrorKind::NotFound.into()) };
         if piece.from == open.end {
             match open.take(disk, &settings, &piece.bytes) {
                 Ok(()) => {}
@@ -396,8 +497,8 @@ fn decided_name(position: Position) -> String {
     snapshot_name(position).replacen("snapshots/", INCOMING_FOLDER, 1)
 }
 
-fn is_part(name: &str) -> bool {
-    name.strip_suffix(PART_SUFFIX).is_some()
+fn is_incoming_part(name: &str) -> bool {
+    name.starts_with(INCOMING_FOLDER) && name.ends_with(PART_SUFFIX)
 }
 
 /// Commits the node to the fully received snapshot at `position`: the next start installs it in

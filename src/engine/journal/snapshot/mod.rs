@@ -32,6 +32,7 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::quarantine_name;
+use super::storage::unfinished::Unfinished;
 use super::storage::{Disk, DurableFile, parse_position};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::crc::crc32c;
@@ -290,6 +291,23 @@ pub struct SnapshotWriter<'a, D: Disk> {
 }
 
 impl<'a, D: Disk> SnapshotWriter<'a, D> {
+    /// Writes a whole snapshot, or leaves no file. `fill` writes the state, and returns the stamp.
+    // The writer itself has no destructor, because that would extend its borrows in the programs that use it.
+    #[doc(hidden)]
+    pub fn write_whole(
+        disk: &'a D,
+        before: Predecessor,
+        pace: &'a mut dyn FnMut(usize) -> io::Result<()>,
+        fill: impl FnOnce(&mut Self) -> io::Result<Stamp>,
+    ) -> io::Result<Stamp> {
+        let mut writer = Self::create(disk, before, pace)?;
+        let unfinished = Unfinished::adopt(disk, format!("{}{NEW_SUFFIX}", writer.name));
+        let stamp = fill(&mut writer)?;
+        let stamp = writer.finish(stamp)?;
+        unfinished.keep();
+        Ok(stamp)
+    }
+
     /// Starts a snapshot of the state after the entry `before`. `pace` receives the size of each block
     /// before it is written. It may sleep, or return an error to abort.
     ///

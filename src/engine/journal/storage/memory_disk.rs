@@ -39,6 +39,10 @@ struct World {
     next_id: u64,
     boot: u64,
     space: Option<u64>,
+    /// Whether a deleted file adds to `space`.
+    returns_space: bool,
+    /// The least `space` that a write has left since it was last taken.
+    least_space: Option<u64>,
     /// Changes (writes, syncs, names) that still succeed before everything fails.
     changes_left: Option<u64>,
     failing_syncs: BTreeSet<u64>,
@@ -101,7 +105,32 @@ impl MemoryDisk {
 
     /// Sets the free space in bytes. `None` means unlimited.
     pub fn set_space(&self, bytes: Option<u64>) {
-        self.lock().space = bytes;
+        let mut world = self.lock();
+        world.space = bytes;
+        world.returns_space = false;
+    }
+
+    /// Sets the free space as on a real volume, where deleting a file gives its space back.
+    #[doc(hidden)]
+    pub fn set_volume(&self, free_bytes: u64) {
+        let mut world = self.lock();
+        world.space = Some(free_bytes);
+        world.returns_space = true;
+    }
+
+    /// The space that all files take.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn used_bytes(&self) -> u64 {
+        let world = self.lock();
+        world.names.values().filter_map(|id| world.files.get(id)).map(|it| it.allocated).sum()
+    }
+
+    /// The least free space that a write has left since the last call, if the space is limited.
+    #[doc(hidden)]
+    #[allow(clippy::must_use_candidate)] // a call also starts the next measurement
+    pub fn take_least_space(&self) -> Option<u64> {
+        self.lock().least_space.take()
     }
 
     /// After this many more changes every change fails, as if the machine had stopped; then call [`MemoryDisk::crash`].
@@ -310,6 +339,7 @@ impl DurableFile for MemoryFile {
             inode.dirty.extend(start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
         }
         world.space = space.map(|space| space - new);
+        world.least_space = world.least_space.into_iter().chain(world.space).min();
         #[cfg(test)]
         {
             world.written_bytes += bytes.len() as u64;
@@ -408,6 +438,11 @@ impl World {
     }
 
     fn rename(&mut self, change: NameChange) {
+        let deleted = change.link.as_ref().map(|(replaced, _)| replaced).or(change.unlink.as_ref());
+        let deleted = deleted.and_then(|name| self.files.get(self.names.get(name)?));
+        if let Some(inode) = deleted.filter(|_| self.returns_space) {
+            self.space = self.space.map(|space| space + inode.allocated);
+        }
         change.apply(&mut self.names);
         self.pending.push(change);
     }

@@ -4,6 +4,7 @@ pub mod heap;
 pub mod memory_disk;
 pub mod overlay;
 pub(crate) mod small_file;
+pub(crate) mod unfinished;
 
 use std::io;
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
+use super::unfinished::Unfinished;
 use crate::{Disk, DurableFile};
 
 const BYTES_MAX: u64 = 16 << 20;
@@ -25,12 +26,10 @@ pub(crate) fn read(disk: &impl Disk, name: &str) -> io::Result<Option<Vec<u8>>> 
 
 /// Creates or replaces the file atomically and durably.
 pub(crate) fn replace(disk: &impl Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = format!("{name}.new");
-    remove(disk, &temporary)?;
-    let mut file = disk.create(&temporary)?;
+    let (temporary, mut file) = Unfinished::replace(disk, &format!("{name}.new"))?;
     file.write_at(bytes, 0)?;
     file.sync()?;
-    disk.rename(&temporary, name)?;
+    temporary.rename(name)?;
     disk.sync_directory()
 }
 

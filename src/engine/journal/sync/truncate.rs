@@ -25,6 +25,7 @@ use crate::segment::file::{file_offset, seal_base, write_header, write_seal, wri
 use crate::segment::header::{Content, SegmentHeader};
 use crate::segment::sync_marker::Seal;
 use crate::state::node_state::{NodeStateError, NodeStateStore, Truncation};
+use crate::storage::unfinished::Unfinished;
 use crate::storage::{Disk, DurableFile, SegmentView, segment_name};
 use quorate_base::frame::Predecessor;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
@@ -175,13 +176,9 @@ pub(crate) fn quarantine<D: Disk>(
         return Ok(None);
     }
     let name = quarantine_name(disk, header.cut_epoch, at.position, end)?;
-    let file = disk.create(&name)?;
-    let saved = save_to(file, header, end, read);
-    if saved.is_err() {
-        // A partial file is useless, and its space may be needed.
-        let _ = disk.remove(&name);
-    }
-    saved?;
+    let (unfinished, file) = Unfinished::create(disk, &name)?;
+    save_to(file, header, end, read)?;
+    unfinished.keep();
     disk.sync_directory()?;
     Ok(Some(name))
 }

@@ -1,4 +1,4 @@
-//! FIX sessions as part of a service's replicated state. `quorate-runtime` has their gateway.
+//! FIX sessions as part of a service's replicated state. `quorate-fix-gateway` has their gateway.
 
 #[doc(hidden)]
 pub mod additions;
@@ -16,7 +16,7 @@ pub mod input;
 pub mod liveness;
 mod logon;
 pub(crate) mod message;
-mod order_news;
+mod order_state;
 pub(crate) mod outgoing;
 #[doc(hidden)]
 pub mod outlet;
@@ -45,12 +45,14 @@ pub use dictionary::{Dictionary, DictionaryError};
 pub use input::Input;
 pub use logon::{Logon, LogonError};
 pub use message::{Field, Message};
-pub use order_news::OrderNews;
+pub use order_state::OrderState;
 pub use outgoing::Outgoing;
 pub use record::message_text;
 #[doc(hidden)]
 pub use session::PlantedBug;
-pub use session::{Application, BusinessReject, Notice, Sessions, apply, session_closed};
+pub use session::{
+    Application, BusinessReject, Notice, OrderNews, Sessions, apply, session_closed,
+};
 pub use value::{Decimal, FieldValue};
 pub use version::Version;
 pub use wire::{BODY_BYTES_MAX, Frame};

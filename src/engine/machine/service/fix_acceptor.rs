@@ -31,6 +31,9 @@ pub trait FixAcceptor {
     /// Gives each dialled session the rules of feature level 9, and commits the changes.
     #[doc(hidden)]
     fn enter_level_9(&mut self, _context: &Context<'_>, _began_at_level_8: bool) {}
+    /// Gives each dialled session its register of orders, and commits the changes.
+    #[doc(hidden)]
+    fn start_registers(&mut self, _context: &Context<'_>) {}
     /// Whether the service takes FIX messages under this version of its rules.
     fn accepts_fix(&self, version: u32) -> bool;
     /// Passes each session to `add`, in no particular order. It neither allocates nor changes the state.

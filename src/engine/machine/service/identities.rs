@@ -47,6 +47,13 @@ struct Authenticated {
     revoked: bool,
 }
 
+/// The number of open sessions of one credential. It follows from the sessions, so it is neither stored nor hashed.
+#[derive(Clone, Copy, Debug)]
+struct Tally {
+    credential: (IdentityName, u64),
+    sessions: usize,
+}
+
 /// A row of one of the tables.
 trait Row: Copy {
     const MAX: usize;
@@ -85,6 +92,17 @@ impl Row for Authenticated {
     }
     fn digest(&self) -> Fingerprint {
         Fingerprint::new(3).bytes(&self.name.to_bytes()).word(self.session.0).word(self.id)
+    }
+}
+
+impl Row for Tally {
+    const MAX: usize = SESSIONS_MAX;
+    type Key = (IdentityName, u64);
+    fn key(&self) -> Self::Key {
+        self.credential
+    }
+    fn digest(&self) -> Fingerprint {
+        Fingerprint::new(0)
     }
 }
 
@@ -211,6 +229,7 @@ impl Registry {
 pub struct Identities {
     registry: Registry,
     sessions: Sorted<Authenticated>,
+    tallies: Sorted<Tally>,
 }
 
 impl Identities {
@@ -226,6 +245,20 @@ impl Identities {
         self.sessions.find(&session.0).map(|found| (found.name, found.id))
     }
 
+    /// The number of open sessions that have a credential.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn session_count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// The number of open sessions of this credential.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sessions_of(&self, name: IdentityName, id: u64) -> usize {
+        self.tallies.find(&(name, id)).map_or(0, |tally| tally.sessions)
+    }
+
     /// The first open session after `after` whose credential was revoked or replaced.
     #[must_use]
     pub fn next_revoked(&self, after: SessionId) -> Option<SessionId> {
@@ -236,12 +269,24 @@ impl Identities {
     /// Records the credential with which a session was opened.
     pub fn open(&mut self, session: SessionId, name: IdentityName, id: u64) -> bool {
         let revoked = self.registry.current(name, id).is_none();
-        self.sessions.insert(Authenticated { session, name, id, revoked })
+        if !self.sessions.insert(Authenticated { session, name, id, revoked }) {
+            return false;
+        }
+        match self.tallies.search(&(name, id)) {
+            Ok(at) => self.tallies.rows[at].sessions += 1,
+            Err(_) => _ = self.tallies.insert(Tally { credential: (name, id), sessions: 1 }),
+        }
+        true
     }
 
     /// Forgets a closed session.
     pub fn close(&mut self, session: SessionId) {
+        let Some(credential) = self.of_session(session) else { return };
         self.sessions.remove(&session.0);
+        match self.tallies.search(&credential) {
+            Ok(at) if self.tallies[at].sessions > 1 => self.tallies.rows[at].sessions -= 1,
+            _ => self.tallies.remove(&credential),
+        }
     }
 
     /// Applies the change in entry `sequence`. It has no effect if it was made for another credential

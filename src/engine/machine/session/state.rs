@@ -54,8 +54,9 @@ use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Change, ChangeRecord, SessionCredential};
 use quorate_base::frame::levels::{
     Capability, IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6,
-    IMAGE_VERSION_AT_LEVEL_7, IMAGE_VERSION_AT_LEVEL_8, IMAGE_VERSION_AT_LEVEL_9, LEVEL_4, LEVEL_5,
-    LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, OUTPUT_LEVEL, switched_level,
+    IMAGE_VERSION_AT_LEVEL_7, IMAGE_VERSION_AT_LEVEL_8, IMAGE_VERSION_AT_LEVEL_9,
+    IMAGE_VERSION_AT_LEVEL_10, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10,
+    OUTPUT_LEVEL, switched_level,
 };
 use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
@@ -93,13 +94,14 @@ const BEFORE_LOCATIONS_BYTES: usize =
 
 /// Reads the start of an image, and returns its version.
 fn read_version(reader: &mut dyn Read) -> io::Result<u32> {
-    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_9)
+    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_10)
 }
 
 /// The feature level that an image version stands for.
 const fn level_of(version: u32) -> u64 {
     match version {
-        IMAGE_VERSION_AT_LEVEL_9.. => LEVEL_9,
+        IMAGE_VERSION_AT_LEVEL_10.. => LEVEL_10,
+        IMAGE_VERSION_AT_LEVEL_9 => LEVEL_9,
         IMAGE_VERSION_AT_LEVEL_8 => LEVEL_8,
         IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
         IMAGE_VERSION_AT_LEVEL_6 => LEVEL_6,
@@ -240,7 +242,7 @@ pub struct State<S> {
     effects: RefCell<Effects>,
     output: RefCell<Output>,
     identities: Identities,
-    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_9`]. The state does not record levels 1 and 2.
+    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_10`]. The state does not record levels 1 and 2.
     feature_level: u64,
     /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
     allows_runs: bool,
@@ -434,7 +436,7 @@ impl<S: Service> State<S> {
     pub fn has_collected(&mut self) -> bool {
         self.output.get_mut().exceeds(0)
     }
-    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_9`].
+    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_10`].
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
@@ -768,7 +770,8 @@ impl<S: Service> State<S> {
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         let version = match self.feature_level {
-            LEVEL_9.. => IMAGE_VERSION_AT_LEVEL_9,
+            LEVEL_10.. => IMAGE_VERSION_AT_LEVEL_10,
+            LEVEL_9 => IMAGE_VERSION_AT_LEVEL_9,
             LEVEL_8 => IMAGE_VERSION_AT_LEVEL_8,
             LEVEL_7 => IMAGE_VERSION_AT_LEVEL_7,
             LEVEL_6 => IMAGE_VERSION_AT_LEVEL_6,
@@ -1100,6 +1103,10 @@ impl<S: Service> State<S> {
         if before < LEVEL_9 && self.feature_level >= LEVEL_9 {
             let began_at_level_8 = self.founding_level == LEVEL_8;
             self.call_fix_sessions(|it, context| it.enter_level_9(context, began_at_level_8));
+        }
+        let has_register = |level| Capability::OrderRegister.is_enabled_at(level);
+        if !has_register(before) && has_register(self.feature_level) {
+            self.call_fix_sessions(|it, context| it.start_registers(context));
         }
     }
     #[cold]

@@ -8,7 +8,6 @@ use crate::session::SessionInfo;
 use quorate_base::frame::Kind;
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::identities::{Action, Change, SessionCredential};
-use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::frame::output::LevelRecord;
 use quorate_base::frame::payload::{
     CommandPrefix, EventCursor, SessionClose, SessionOpen, TermStart, TimerFired,
@@ -22,10 +21,11 @@ const CREDENTIAL: u64 = 1;
 /// An entry's kind and payload.
 pub type Draft = (Kind, Vec<u8>);
 
-/// The first entry of a new cluster.
+/// The first entry of a cluster that starts at this service version and feature level.
 #[must_use]
-pub fn bootstrap(version: u32) -> Draft {
-    let (service_version, reserved) = (version.into(), (LEVEL_5 as u16).into());
+pub fn bootstrap(version: u32, level: u64) -> Draft {
+    let service_version = version.into();
+    let reserved = (level as u16).into();
     let start = TermStart { service_version, reserved, ..TermStart::new_zeroed() };
     (Kind::TermStart, start.as_bytes().to_vec())
 }

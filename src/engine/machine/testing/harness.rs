@@ -13,7 +13,8 @@ use crate::session::{SessionInfo, StateLimits};
 use crate::typed::{Machine, Message};
 use quorate_base::frame::Kind;
 use quorate_base::frame::capacity::LimitId;
-use quorate_base::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};
+use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::limits::{COMMAND_BYTES_MAX, EVENTS_DEFAULT, RAISED_EVENTS_MAX, REPLY_BYTES_MAX};
 use quorate_base::types::{Nanos, SessionId, Timestamp};
 
 /// 2030-01-01 00:00 UTC.
@@ -21,8 +22,10 @@ const START: Timestamp = Timestamp(1_893_456_000 * Nanos::SECOND);
 /// The most timers that fire at one instant, beyond those that were pending.
 const CHAINED_TIMERS_MAX: usize = 100_000;
 
-/// Runs a service in the engine's own state machine, with the default limits, but without threads,
-/// files or a network.
+/// Runs a service in the engine's own state machine, without threads, files or a network.
+///
+/// It has the rules and the default limits of a new cluster, except that its event queue is
+/// [smaller](Self::take_events_raw), so that a test can fill it quickly.
 ///
 /// Time starts at 2030-01-01 00:00 UTC, and passes only in [`advance`](Self::advance). A panic of the
 /// service fails the test. So does a message that cannot be decoded, or a hook that overlooks a
@@ -88,14 +91,27 @@ impl<S: Service + Clone + 'static> Harness<S> {
     #[must_use]
     #[track_caller]
     pub fn at_version(service: S, version: u32) -> Self {
+        Self::start(service, version, NEWEST_LEVEL)
+    }
+
+    /// Starts `service` under the rules of an older cluster, by which stored logs replay.
+    #[cfg(all(test, feature = "fix"))]
+    pub(crate) fn at_level(service: S, level: u64) -> Self {
+        let version = service.version();
+        Self::start(service, version, level)
+    }
+
+    #[track_caller]
+    pub(crate) fn start(service: S, version: u32, level: u64) -> Self {
         let versions = service.versions();
         assert!(
             versions.contains(&version),
             "the service runs {versions:?}, not version {version}"
         );
-        let mut instance =
-            Instance::new(Probe::new(Box::new(service.clone())), StateLimits::default());
-        let first = entries::bootstrap(version);
+        // Users' tests fill the queue by its documented size, so that does not follow the level.
+        let limits = StateLimits { events_max: RAISED_EVENTS_MAX, ..StateLimits::default() };
+        let mut instance = Instance::new(Probe::new(Box::new(service.clone())), limits);
+        let first = entries::bootstrap(version, level);
         let last = instance.apply(&instance.header(&first, START), &first.1);
         if let Some(why) = instance.state.stopped() {
             panic!("{why}");
@@ -232,7 +248,8 @@ impl<S: Service + Clone + 'static> Harness<S> {
     }
 
     /// Returns and acknowledges the waiting service events. Until then they fill the engine's queue.
-    /// A harness has room for 65,536, until [`Harness::raise_limit`] raises `events_max`.
+    /// A harness has room for 65,536. Once [`Harness::raise_limit`] has raised `events_max`, it has
+    /// at least a cluster's 524,288.
     pub fn take_events_raw(&mut self) -> Vec<Vec<u8>> {
         let cursor = self.instance.state.effects().outbox.cursor();
         let events = self.instance.events_after(cursor);
@@ -288,9 +305,8 @@ impl<S: Service + Clone + 'static> Harness<S> {
         let is_named = |id: &LimitId| state.capacity(*id).is_some_and(|limit| limit.name == name);
         let Some(id) = LimitId::all().find(is_named) else { panic!("there is no limit {name}") };
         assert!(value <= id.maximum(), "{name} can be at most {}", id.maximum());
-        if state.feature_level() < id.level() {
-            self.raise_level(id.level());
-        }
+        // No cluster can have a queue between the harness's size and the default.
+        let value = if id == LimitId::EVENTS { value.max(EVENTS_DEFAULT as u64) } else { value };
         self.append(&entries::raise_limit(id, value));
     }
 
@@ -406,7 +422,8 @@ impl<M: Machine + Clone> Harness<M> {
     }
 
     /// Returns and acknowledges the waiting service events. Until then they fill the engine's queue.
-    /// A harness has room for 65,536, until [`Harness::raise_limit`] raises `events_max`.
+    /// A harness has room for 65,536. Once [`Harness::raise_limit`] has raised `events_max`, it has
+    /// at least a cluster's 524,288.
     pub fn take_events(&mut self) -> Vec<M::Event> {
         decode_all(&self.take_events_raw())
     }
@@ -425,4 +442,20 @@ impl<S> fmt::Debug for Harness<S> {
 pub fn identity_name(name: &str) -> IdentityName {
     IdentityName::parse(name.as_bytes())
         .unwrap_or_else(|error| panic!("invalid identity {name:?}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::Sequencer;
+    use quorate_base::frame::levels::Capability;
+
+    #[test]
+    fn harness_starts_with_every_capability() {
+        let harness = Harness::new(Sequencer::new());
+        let level = harness.instance.state.founding_level();
+        for (capability, ..) in Capability::DESCRIBED {
+            assert!(capability.is_enabled_at(level), "{capability:?} is missing at level {level}");
+        }
+    }
 }

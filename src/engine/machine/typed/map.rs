@@ -17,12 +17,14 @@ use std::io::{self, Read, Write};
 use super::cleared::{Cleared, trim};
 use super::encoded::{Decoder, write_sequence};
 use super::hasher::hash;
+use super::planted::is_planted;
 use super::repeats::{Repeats, is_large};
 use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
 use super::state::{Replicated, Value};
 use super::table::{self, Table};
 use crate::service::level_scope::LevelScope;
+use quorate_base::mutants::Mutant;
 
 const DRIFT: &str = "a snapshot of a map that was changed through equal keys with different \
                      encodings, such as 1.5 and 1.50, needs a finalized upgrade (feature level 5); \
@@ -83,6 +85,9 @@ impl<K: Value + Ord, V: Value> Load for BTreeMap<K, V> {
         let mut entries = Vec::new();
         for _ in 0..count {
             entries.push(decoder.take::<(K, V)>()?);
+        }
+        if is_planted(Mutant::RestoreDropsLastKey) {
+            entries.pop();
         }
         if entries.is_sorted_by(|one, next| one.0 < next.0) {
             *self = Self::from_iter(entries);
@@ -431,7 +436,9 @@ macro_rules! map {
             fn roll_back(&mut self) {
                 loop {
                     while let Some(entries) = self.cleared.take_back(self.undo.len()) {
-                        self.entries = entries;
+                        if !is_planted(Mutant::RollBackWithoutCleared) {
+                            self.entries = entries;
+                        }
                     }
                     match self.undo.pop() {
                         Some((key, Some(old))) => _ = self.entries.insert(key, old),
@@ -565,8 +572,9 @@ impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
     /// pass the last key. It visits only the page.
     #[must_use]
     pub fn page(&self, after: Option<&K>, limit: usize) -> Vec<(&K, &V)> {
-        use core::ops::Bound::{Excluded, Unbounded};
-        self.entries.range((after.map_or(Unbounded, Excluded), Unbounded)).take(limit).collect()
+        use core::ops::Bound::{Excluded, Included, Unbounded};
+        let bound = if is_planted(Mutant::PageRepeatsKey) { Included } else { Excluded };
+        self.entries.range((after.map_or(Unbounded, bound), Unbounded)).take(limit).collect()
     }
 
     /// Returns the entry with the lowest key.

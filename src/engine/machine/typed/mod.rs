@@ -60,6 +60,8 @@ mod machine;
 mod map;
 mod message;
 mod nesting;
+#[doc(hidden)]
+pub mod planted;
 mod queue;
 mod repeats;
 mod review;

@@ -6,9 +6,11 @@ use super::chunks::Chunks;
 use super::cleared::{Cleared, trim};
 use super::encoded::{Decoder, write_sequence};
 use super::hasher::hash;
+use super::planted::is_planted;
 use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
 use super::state::{Replicated, Value};
+use quorate_base::mutants::Mutant;
 
 /// A first-in, first-out queue.
 #[derive(Clone, Debug)]
@@ -136,6 +138,9 @@ impl<T: Value> Replicated for Queue<T> {
                 self.items = items;
             }
             match self.undo.pop() {
+                Some(Some(popped)) if is_planted(Mutant::RollBackQueueAtBack) => {
+                    self.items.push_back(popped);
+                }
                 Some(Some(popped)) => self.items.push_front(popped),
                 Some(None) => drop(self.items.pop_back()),
                 None => break,

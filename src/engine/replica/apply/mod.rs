@@ -204,7 +204,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.notify_control(CoreToControl::Inherited(self.counters.commands_applied));
         self.open_outgoing();
         self.record_schema(now);
-        self.state.sessions_mut().name_again();
+        if !self.planted(Mutant::KeepClosingMarks) {
+            self.state.sessions_mut().name_again();
+        }
         while let Some((from, hello)) = self.clients.early.take() {
             self.on_hello(now, from, &hello);
         }

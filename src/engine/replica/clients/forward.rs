@@ -22,8 +22,8 @@ use quorate_machine::service::Service;
 use quorate_transport::channel::claimant::ClaimKind;
 use quorate_transport::channel::routes::Routes;
 use quorate_transport::stream::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_MTU_PROBE, HelloBody,
-    REFUSE_LOW_EPOCH, REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_MTU_PROBE, FLAG_OFFERS_AEGIS,
+    HelloBody, REFUSE_LOW_EPOCH, REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -137,6 +137,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let mut header = *header;
         header.flags &= !FLAG_FORWARD;
+        // This node will verify and sign each datagram of the channel.
+        if !self.network.offers_aegis() {
+            header.flags &= !FLAG_OFFERS_AEGIS;
+        }
         self.counters.forwarded += 1;
         self.send(Destination::Address(leader), &header, hello.bytes());
         true

@@ -25,6 +25,7 @@ mod local_reads;
 pub mod names;
 mod order;
 pub mod queries;
+mod quotas;
 mod release;
 mod replies;
 mod reply_run;
@@ -58,6 +59,7 @@ use super::leader::held_commands::HeldCommands;
 use super::leader::quorum;
 use super::leader::unapplied;
 use super::settings::CoreSettings;
+use crate::leader::paths::mac_flag;
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::{Capability, LEVEL_5, RUNS_LEVEL};
 use quorate_base::frame::payload::SessionOpen;
@@ -66,6 +68,7 @@ use quorate_base::limits::{
 };
 use quorate_base::link::QueryId;
 use quorate_base::mutants::Mutant;
+use quorate_base::quotas::SessionQuotas;
 use quorate_base::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::HotLog;
@@ -135,6 +138,7 @@ pub(super) struct Clients {
     invitations: Invitations,
     /// Hellos that wait for their session-open entry or holder record to be applied.
     hellos: VecDeque<PendingHello>,
+    pub(super) quotas: SessionQuotas,
     stalled: Stalled,
     /// Queries that wait for a majority to confirm that this node still leads.
     queries: VecDeque<PendingQuery>,
@@ -211,6 +215,8 @@ struct PendingHello {
     caller: Caller,
     claimant: Claimant,
     key_id: u8,
+    /// The flag that its channel gets, if the hello opens one.
+    mac_flag: u8,
     /// It names no session.
     opens: bool,
     /// It asks for a takeover, not for a resumption.
@@ -247,6 +253,7 @@ impl Clients {
             early: EarlyHellos::new(),
             invitations: Invitations::new(settings.seed),
             hellos: VecDeque::with_capacity(HELLOS_MAX),
+            quotas: SessionQuotas::default(),
             stalled: Stalled::new(),
             queries: VecDeque::with_capacity(settings.lanes_max),
             owing: SessionQueue::new(settings.lanes_max),
@@ -347,6 +354,7 @@ impl Clients {
             if let Caller::Authenticated { mac, .. } = hello.caller {
                 self.channels.protect(channel, mac);
             }
+            self.channels.set_mac_flag(channel, hello.mac_flag);
             // Drop the queries of this slot's previous channel. Its client will send them again.
             self.queries.retain(|query| query.channel != channel);
             let (claimant, client) = (hello.claimant, hello.sender().client);
@@ -413,6 +421,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             caller,
             claimant: hello.claimant,
             key_id: hello.key_id,
+            mac_flag: mac_flag(self.state.feature_level(), &self.network, hello.offers_aegis),
             opens: session.0 == 0,
             takes_over: body.session.get() & SESSION_FENCED_ONLY != 0,
         };
@@ -462,8 +471,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let waiting = self.clients.hellos.iter_mut().find(|known| known.nonce == pending.nonce);
         if let Some(known) = waiting {
-            *known = pending;
+            // The session that is opening counts against the credential in its entry.
+            if known.caller.credential() == caller.credential() {
+                *known = pending;
+            }
             return self.report_overload(now, &pending);
+        }
+        let Clients { quotas, hellos, .. } = &self.clients;
+        if let Some(detail) =
+            quotas::refusal(quotas, &caller, &self.state, hellos, self.settings.mutants)
+        {
+            // Clients of every release understand this reason, and older ones ignore the detail.
+            let reason = RefuseReason::SessionsFull;
+            self.counters.refused(reason);
+            return self.refuse_claim(now, from, pending.nonce, reason as u32, detail, 0);
         }
         let sessions = self.state.sessions();
         let opening = self.clients.hellos.iter().filter(|hello| hello.opens).count();
@@ -560,6 +581,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
             let overlooks = self.planted(Mutant::OverlookMixedRuns);
             let frames = frames.filter(|(_, header, _)| !(overlooks && header.is_mixed_run()));
+            let overlooked =
+                self.planted(Mutant::OverlookUnappliedClose).then_some(Kind::SessionClose);
+            let frames = frames
+                .filter(|(_, header, _)| overlooked.is_none_or(|it| header.kind() != Some(it)));
             unapplied::last_command(frames, session, last)
         };
         let Some(mut appended) = appended else { return false };
@@ -599,7 +624,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut header = self.header(DatagramKind::Welcome, now);
         header.position = U64::new(self.settings.leader_timeout_ns);
         header.stamp = U64::new(WELCOME_HAS_TIMEOUT | timeout);
-        header.flags = self.level_flag();
+        // A repeated hello learns what its channel has agreed on.
+        header.flags = self.level_flag() | self.clients.channels.end(channel).mac_flag();
         if self.state.sessions().holder(session).is_some() {
             header.flags |= FLAG_FENCED;
         }

@@ -37,9 +37,10 @@ use quorate_journal::hot::{BadFrame, HotLog};
 use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::{Role, Service};
 use quorate_transport::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, FLAG_PADS,
-    FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
-    STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
+    DatagramHeader, DatagramKind, FLAG_AEGIS, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST,
+    FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
+    STATUS_OFFERS_AEGIS, STATUS_OVERRUN, STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED,
+    StatusBody,
 };
 use quorate_transport::stream::network::{Destination, Network};
 use quorate_transport::stream::path_mtu::NAK_DATAGRAM_RANGES;
@@ -199,13 +200,6 @@ impl Following {
     fn leave_stream(&mut self, lowest: Position, now: Nanos) {
         self.entering.give_up();
         self.behind = Some(Behind { lowest, report_at: now, taking: None });
-    }
-
-    /// The leader still has the log after `tail`, so any progress of the catch-up is enough.
-    pub(super) fn prefer_catch_up(&mut self, tail: Position, now: Nanos) {
-        if matches!(self.entering, Entering::Streaming) {
-            self.leave_stream(tail, now);
-        }
     }
 
     /// Whether the follower needs a catch-up.
@@ -532,6 +526,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Work::Follower(following) = &mut self.work else { return };
         following.bad_frames += 1;
         let give_up = following.bad_frames > BAD_FRAMES_MAX
+            || self.settings.mutants.has(Mutant::AbandonBadFrame)
             || !self.as_follower.receiver.reopen(now.at, bad.position, bad.reopened_to);
         if give_up {
             following.entering.give_up();
@@ -634,6 +629,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             // An idle leader would otherwise take this node for a lagging one until its next heartbeat.
             following.status_due = now.at.plus(self.settings.heartbeat_ns);
         }
+        // The commit position is known before the stream starts, so the flag follows `STATUS_ENTERING` without a pause.
+        if following.is_matched() && self.as_follower.receiver.is_overrun(following.leader_commit) {
+            flags |= STATUS_OVERRUN;
+        }
         if self.provisional {
             flags |= STATUS_PROVISIONAL;
         }
@@ -647,6 +646,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.applier.output.has_subscribers() {
             flags |= STATUS_SUBSCRIBED;
         }
+        let offers_aegis = self.network.offers_aegis();
+        if offers_aegis {
+            flags |= STATUS_OFFERS_AEGIS;
+        }
+        // The leader has the facts for the choice, such as a level that this node has yet to apply.
+        let mac_flag = if offers_aegis { following.leader_flags & FLAG_AEGIS } else { 0 };
         let status = StatusBody {
             received: U64::new(received.0),
             verified: U64::new(verified.0),
@@ -661,6 +666,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let leader = following.leader;
         let mut header = self.header(DatagramKind::Status, now);
         header.position = U64::new(self.applied.0.0);
+        header.flags = mac_flag;
         self.send(Destination::Node(leader), &header, status.as_bytes());
         self.reached(Stage::Acknowledged, promised);
     }

@@ -156,14 +156,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Ends a catch-up and repeats the divergence search with the leader. The stream delivers the
-    /// rest, if the leader's hot log still has it. Without a `number`, it ends any catch-up.
-    pub(crate) fn rejoin(&mut self, number: Option<u64>, now: Now) {
-        let is_behind =
-            matches!(&self.work, Work::Follower(following) if following.behind.is_some());
-        let taken = Self::taking(&mut self.work).map(|taking| taking.number());
-        let is_due =
-            if number.is_some() { taken == number } else { !self.as_follower.is_truncating() };
-        if is_behind && is_due {
+    /// rest, if the leader's hot log still has it.
+    pub(crate) fn rejoin(&mut self, number: u64, now: Now) {
+        let follows = matches!(self.work, Work::Follower(_));
+        if follows && Self::taking(&mut self.work).is_some_and(|taking| taking.number() == number) {
             self.start_matching(now);
         }
     }

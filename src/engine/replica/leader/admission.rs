@@ -57,6 +57,8 @@ pub(super) struct Admission {
     probe: Option<(Position, Nanos)>,
     commits_ns: [u64; 3],
     looked_at: Nanos,
+    /// The part of the last window that allows for a commit.
+    commit_ns: u64,
 }
 
 impl Admission {
@@ -91,7 +93,12 @@ impl Admission {
 
     /// Call it in each duty cycle, until [`Self::stop_timing`].
     pub(super) fn window_ns(&mut self, now: Nanos, log: LogView) -> u64 {
-        QUEUE_NS + self.time_commit(now, log) + SPARE_ENTRIES * self.mean(log.applied).entry_ns
+        self.commit_ns = self.time_commit(now, log);
+        QUEUE_NS + self.commit_ns + SPARE_ENTRIES * self.mean(log.applied).entry_ns
+    }
+
+    pub(super) fn commit_ns(&self) -> u64 {
+        self.commit_ns
     }
 
     /// Returns the time to allow for a commit.

@@ -133,6 +133,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Work::Leader(leading) = &self.work else { return 0 };
         self.as_leader.outgoing.due = Deadlines::default();
         if leading.over || leading.pauses() {
+            // Entries are applied in a pause too, and the first commands after it must find the room that is left.
+            self.update_event_room(now);
             return 0;
         }
         let opened = leading.opened;

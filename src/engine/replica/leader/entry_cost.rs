@@ -1,5 +1,6 @@
 //! Estimates how long the service will take for a session's next command, from its recent ones.
 
+use super::admission::QUEUE_NS;
 use quorate_base::types::Nanos;
 
 /// No entry counts as less, so that even a cheap session uses up its share.
@@ -37,7 +38,11 @@ impl EntryCost {
 
     pub(super) fn entry_ns(&self) -> u64 {
         let entries = self.last.entries.saturating_add(self.open.entries);
-        ((self.last.ns + self.open.ns) / entries.max(1)).max(ENTRY_NS_MIN)
+        // Otherwise a session would have to send thousands of cheap commands to make up for a very
+        // slow one, and could send them only one by one.
+        let is_outdated = self.open.entries >= self.last.entries;
+        let last_ns = if is_outdated { self.last.ns.min(QUEUE_NS) } else { self.last.ns };
+        ((last_ns + self.open.ns) / entries.max(1)).max(ENTRY_NS_MIN)
     }
 
     /// Counts `entries` that took `measured_ns` each. Returns the time to charge for all of them.
@@ -82,6 +87,15 @@ mod tests {
             cost.note(1, if entry % 10 == 0 { 2 * MS } else { 0 });
             assert!(entry < 10 || (MS / 10..=MS / 4).contains(&cost.entry_ns()), "{cost:?}");
         }
+    }
+
+    #[test]
+    fn estimate_falls_soon_after_a_very_slow_entry() {
+        let mut cost = EntryCost::default();
+        (0..2).for_each(|_| _ = cost.note(1, 900 * MS));
+        assert_eq!(cost.entry_ns(), 900 * MS);
+        cost.note(20, 0);
+        assert!(cost.entry_ns() < MS, "{cost:?}");
     }
 
     #[test]

@@ -189,6 +189,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     #[cold]
     fn wake_senders(&mut self, now: Now) -> usize {
+        if matches!(&self.work, Work::Leader(leading) if leading.over || leading.pauses()) {
+            return 0;
+        }
         let mut woken = [ChannelIndex(0); LOOKS];
         let mut count = 0;
         let senders = self.as_leader.event_room.waiting.len();

@@ -82,7 +82,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
         may_begin.then(|| Allowance {
             commands,
-            pipeline_depth: self.pipeline_depth(),
+            pipeline_depth: self.as_leader.turns.mixed_depth(self.pipeline_depth()),
             command_bytes_max: self.settings.command_bytes_max,
             time: now.time,
         })

@@ -7,13 +7,14 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use crate::core::{Core, Now, Work};
 use crate::settings::CoreSettings;
+use quorate_base::frame::levels::Capability;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_transport::stream::datagram::{
-    DatagramHeader, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange, STATUS_ENTERING,
-    STATUS_MTU_PROBED, StatusBody,
+    DatagramHeader, FLAG_AEGIS, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange,
+    STATUS_ENTERING, STATUS_MTU_PROBED, STATUS_OFFERS_AEGIS, STATUS_OVERRUN, StatusBody,
 };
 use quorate_transport::stream::multicast_trust::MulticastTrust;
 use quorate_transport::stream::network::{Destination, Network, PathOptions, Recipients};
@@ -30,8 +31,8 @@ struct Path {
     /// The member has been silent for a leader timeout. It gets only heartbeats by unicast, so
     /// that a dead member does not double the work of a leader that multicasts.
     silent: bool,
-    /// Since when the member has been outside the stream.
-    entering_since: Option<Nanos>,
+    /// Since when the member has dropped new data, because it is outside the stream or far behind in it.
+    dropping_since: Option<Nanos>,
     /// That has lasted for a leader timeout, as a catch-up does. The member gets only heartbeats by
     /// unicast, because it would drop the data, and its catch-up needs the link.
     is_outside: bool,
@@ -60,6 +61,21 @@ pub(crate) struct Paths {
     plan: Option<Plan>,
     probe_at: Nanos,
     mtu_probe_at: Nanos,
+    /// One bit for each member whose last status did not offer AEGIS. All members get the same datagrams, and
+    /// so the same MAC. A member that has sent no status has no bit, so that a dead one slows nobody down.
+    slow_at_aegis: u64,
+}
+
+const _: () = assert!(NODES_MAX <= u64::BITS as usize);
+
+/// A leader's flag for the MAC towards peers that compute AEGIS quickly, or do not.
+pub(crate) fn mac_flag(level: u64, network: &impl Network, peers_offer_aegis: bool) -> u8 {
+    let is_enabled = Capability::AegisMac.is_enabled_at(level);
+    if peers_offer_aegis && is_enabled && network.offers_aegis() { FLAG_AEGIS } else { 0 }
+}
+
+const fn bit(node: NodeId) -> u64 {
+    1 << (node.0 as usize % NODES_MAX)
 }
 
 impl Paths {
@@ -71,12 +87,20 @@ impl Paths {
             echo: Nanos(0),
             received: Position(0),
             silent: false,
-            entering_since: None,
+            dropping_since: None,
             is_outside: false,
         };
         let (interval_ns, never) = (settings.resting_heartbeat_ns(), Nanos(u64::MAX));
         let members = [path; NODES_MAX];
-        Self { options, interval_ns, members, plan: None, probe_at: never, mtu_probe_at: Nanos(0) }
+        Self {
+            options,
+            interval_ns,
+            members,
+            plan: None,
+            probe_at: never,
+            mtu_probe_at: Nanos(0),
+            slow_at_aegis: 0,
+        }
     }
 
     /// When [`Core::probe_paths`] has work.
@@ -94,7 +118,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn restart_paths(&mut self, now: Now) {
         for path in &mut self.as_leader.paths.members {
             (path.multicast, path.echo, path.silent) = (MulticastTrust::default(), now.at, false);
-            path.entering_since = None;
+            path.dropping_since = None;
             path.is_outside = false;
             path.mtu.restart();
         }
@@ -105,6 +129,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Follows a change of the member list.
     pub(crate) fn relist_paths(&mut self) {
+        let listed = self.settings.peers.iter().fold(0, |bits, peer| bits | bit(peer.node));
+        self.as_leader.paths.slow_at_aegis &= listed;
         if matches!(self.work, Work::Leader(_)) {
             self.publish_role();
             self.plan_paths();
@@ -146,8 +172,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// A data or heartbeat header's flags that depend on the transport.
-    pub(super) const fn transport_flags(&self) -> u8 {
-        if self.settings.multicast { 0 } else { FLAG_NAK_UNICAST }
+    pub(super) fn transport_flags(&self) -> u8 {
+        let nak_flag = if self.settings.multicast { 0 } else { FLAG_NAK_UNICAST };
+        let all_offer_aegis = self.as_leader.paths.slow_at_aegis == 0;
+        nak_flag | mac_flag(self.state.feature_level(), &self.network, all_offer_aegis)
     }
 
     /// Sends the probes that are due, and notices silent members.
@@ -211,18 +239,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes what a member's status says about the path to it.
     pub(super) fn on_path_status(&mut self, now: Now, peer: usize, status: &StatusBody) {
+        let member = bit(self.settings.peers[peer].node);
+        let is_slow = status.flags.get() & STATUS_OFFERS_AEGIS == 0;
+        self.as_leader.paths.slow_at_aegis &= !member;
+        self.as_leader.paths.slow_at_aegis |= if is_slow { member } else { 0 };
         let Some(options) = self.as_leader.paths.options else { return };
         let (echo, interval_ns) = (Nanos(status.echo.get()), self.as_leader.paths.interval_ns);
         let path = self.as_leader.paths.path(self.settings.peers[peer].node);
         let returns = path.silent && echo > path.echo;
         path.echo = path.echo.max(echo);
         path.silent &= !returns;
+        if path.received < self.log.hot_base() {
+            // Only a catch-up can fill that gap, which says nothing about the datagrams.
+            path.mtu.abandon_gap();
+        }
         path.received = Position(status.received.get());
         let mut changed = returns | path.mtu.on_status(path.received, echo);
-        let is_entering = status.flags.get() & STATUS_ENTERING != 0;
-        path.entering_since = path.entering_since.or(Some(now.at)).filter(|_| is_entering);
+        let drops = status.flags.get() & (STATUS_ENTERING | STATUS_OVERRUN) != 0;
+        path.dropping_since = path.dropping_since.or(Some(now.at)).filter(|_| drops);
         let has_lasted = |since| now.at.since(since) > self.settings.leader_timeout_ns;
-        let is_outside = path.entering_since.is_some_and(has_lasted);
+        let is_outside = path.dropping_since.is_some_and(has_lasted);
         changed |= core::mem::replace(&mut path.is_outside, is_outside) != is_outside;
         if options.optional_multicast {
             changed |= path.multicast.on_status(now.at, status.reserved.get(), echo, interval_ns);
@@ -243,7 +279,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let path = self.as_leader.paths.path(self.settings.peers[peer].node);
         if path.received < self.log.hot_base() {
             // No repair is sent for these bytes, so none is lost.
-            return path.mtu.restart();
+            return path.mtu.abandon_gap();
         }
         path.mtu.on_nak(now.at, path.received, ranges);
     }

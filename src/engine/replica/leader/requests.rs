@@ -219,7 +219,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     Err(NotAppended::Refused(AnswerKind::BackPressure))
                 }
                 0 => Err(NotAppended::AwaitsEvents),
-                room if self.as_leader.turns.is_active() => self.admit_in_turn(channel, room),
+                room if self.as_leader.turns.is_active() => {
+                    self.admit_in_turn(channel, command, room)
+                }
                 room => Ok(room),
             },
         }

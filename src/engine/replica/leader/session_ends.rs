@@ -6,6 +6,7 @@ use zerocopy::little_endian::U64;
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::payload::SessionClose;
+use quorate_base::mutants::Mutant;
 use quorate_base::types::SessionId;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::{CloseReason, Service};
@@ -33,7 +34,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Closes one session whose client has been silent for too long.
     pub(crate) fn expire_session(&mut self, now: Now) {
         let Work::Leader(leading) = &self.work else { return };
-        let not_before = leading.opened_at.plus(GRACE_TIMEOUTS * self.settings.leader_timeout_ns);
+        let timeouts = if self.planted(Mutant::ExpireWithoutGrace) { 0 } else { GRACE_TIMEOUTS };
+        let not_before = leading.opened_at.plus(timeouts * self.settings.leader_timeout_ns);
         if let Some(session) = self.state.sessions_mut().silent(now.at, not_before)
             && !self.append_close(now, session, CloseReason::Silent)
         {

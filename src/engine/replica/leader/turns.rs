@@ -4,18 +4,21 @@
 //! [`time_shares`](super::time_shares). Hellos, timers, results and the queries of other sessions need no turn.
 
 use super::admission::{Admission, CHEAP_NS, LogView, Mean};
+use super::kinds::CommandKind;
 use super::requests::{BURSTS_MAX, NotAppended};
+use super::slow_start::first_commands;
 use super::time_shares::{Payer, TimeShares};
 use crate::apply::batch::Step;
 use crate::core::{Core, Now, Work};
 use crate::waits::Cause;
 use quorate_base::frame::expiry::Expiry;
-use quorate_base::frame::{FrameHeader, run};
+use quorate_base::frame::{FrameHeader, Kind, run};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_machine::session::Sessions;
+use quorate_transport::channel::message::Request;
 use quorate_transport::channel::table::{ChannelIndex, ChannelTable};
 use quorate_transport::stream::network::Network;
 
@@ -91,6 +94,13 @@ impl Turns {
         self.is_active
     }
 
+    /// How many unapplied commands a session may have in mixed runs, up to `depth`. A deeper pipeline
+    /// takes the usual path, on which its own slow start applies.
+    #[inline(always)]
+    pub(super) fn mixed_depth(&self, depth: u64) -> u64 {
+        if self.is_active { depth.min(self.shares.first_commands()) } else { depth }
+    }
+
     pub(crate) fn note_applied_expiry(&mut self) {
         self.expiries_applied += 1;
     }
@@ -103,14 +113,14 @@ impl Turns {
     fn work_ns(&self, applied: Sequence, tail: Sequence) -> u64 {
         let unbooked = tail.0.saturating_sub(self.booked_through.max(applied).0);
         let mean_ns = if self.mean.is_slow() { self.mean.entry_ns } else { 0 };
-        self.shares.booked_ns() + unbooked * mean_ns
+        self.shares.booked_ns(self.admission.commit_ns()) + unbooked * mean_ns
     }
 
     /// The part of the window that is open to commands without a turn.
     #[cold]
     #[inline(never)]
     fn open_ns(&self, applied: Sequence, tail: Sequence) -> u64 {
-        if self.shares.waiting_count() > 0 {
+        if self.shares.is_turn_awaited() {
             return 0;
         }
         self.window_ns.saturating_sub(self.work_ns(applied, tail))
@@ -129,17 +139,22 @@ impl Turns {
     fn book_frame(&mut self, senders: Senders<'_>, header: &FrameHeader, payload: &[u8]) {
         let first = header.first_sequence().max(self.booked_through.next());
         let last = header.sequence();
-        let mut sessions =
-            run::commands(header, payload).map(|(prefix, _)| SessionId(prefix.session.get()));
+        let commands = run::commands(header, payload);
+        let mut sessions = commands.clone().map(|(prefix, _)| SessionId(prefix.session.get()));
+        let passed = first.0 - header.first_sequence().0;
+        let mut kinds = commands.skip(passed as usize).map(|(_, bytes)| match header.kind() {
+            Some(Kind::CommandBatch) => CommandKind::of_batch(bytes, bytes.len()),
+            _ => CommandKind::of(bytes),
+        });
         if header.is_mixed_run() {
             let entries = (header.first_sequence().0..).map(Sequence).zip(sessions);
             for (entry, session) in entries.filter(|(entry, _)| *entry >= first) {
                 let payer = self.payer(senders, Some(session));
-                self.shares.book(payer, entry, entry);
+                self.shares.book(payer, entry, entry, &mut kinds);
             }
         } else if first <= last && Expiry::in_frame(header, payload).is_none() {
             let payer = self.payer(senders, sessions.next());
-            self.shares.book(payer, first, last);
+            self.shares.book(payer, first, last, kinds);
         }
         self.booked_through = self.booked_through.max(last);
     }
@@ -199,12 +214,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Returns how many of a channel's commands may enter the log now, up to `room`.
+    /// Returns how many of a channel's commands, from `first` on, may enter the log now, up to `room`.
     #[cold]
     #[inline(never)]
     pub(super) fn admit_in_turn(
         &mut self,
         channel: ChannelIndex,
+        first: ClientSequence,
         room: u64,
     ) -> Result<u64, NotAppended> {
         self.book_appended();
@@ -213,14 +229,35 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let turns = &mut self.as_leader.turns;
         let payer = turns.payer(senders, Some(self.clients.ingress[channel.0 as usize].session));
         let turn = turns.shares.commands_in(payer, TURN_NS);
-        let allowed = match turns.open_ns(self.state.sequence(), self.log.tail().sequence) {
+        let fitting = match turns.open_ns(self.state.sequence(), self.log.tail().sequence) {
             _ if turns.is_serving => turn,
-            // The log has room to wait in. A refusal would make the client send everything again.
-            0 if is_short_of_memory => turn,
-            0 => return Err(NotAppended::AwaitsTurn),
+            0 => 0,
             open_ns => turns.shares.commands_filling(payer, open_ns),
         };
-        Ok(room.min(allowed))
+        let lent = self.network.lent();
+        let front = self.clients.channels.front_request(channel, &lent);
+        let wanted = fitting.min(room);
+        let allowed = if let Some(run) = front.filter(|it| it.decode() == Request::Packed) {
+            let known = first.0.saturating_sub(run.client_sequence.get());
+            let commands = self.clients.packed(channel, &lent, &run, known);
+            let kinds = commands.map(|command| CommandKind::of(command.front()));
+            turns.shares.allow(payer, wanted, kinds, turns.window_ns)
+        } else {
+            let messages = self.clients.channels.messages(channel, &lent);
+            let kinds = messages.map(|message| match message.request().decode() {
+                Request::Batch => {
+                    CommandKind::of_batch(message.payload.front(), message.payload.len())
+                }
+                _ => CommandKind::of(message.payload.front()),
+            });
+            turns.shares.allow(payer, wanted, kinds, turns.window_ns)
+        };
+        match allowed {
+            // The log has room to wait in. A refusal would make the client send everything again.
+            0 if is_short_of_memory => Ok(room.min(turn)),
+            0 => Err(NotAppended::AwaitsTurn),
+            allowed => Ok(allowed),
+        }
     }
 
     #[cold]
@@ -273,9 +310,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.book_appended();
         let has_commands_in_flight = self.sent_in_flight() > 0;
         let turns = &mut self.as_leader.turns;
-        let work_ns = turns.work_ns(applied, tail.sequence);
         let log = LogView { applied: counted, commit: self.commit.0, tail: tail.position };
         turns.window_ns = turns.admission.window_ns(now.at, log);
+        turns.shares.begin_cycle(now.at, first_commands(turns.window_ns, turns.mean));
+        let work_ns = turns.work_ns(applied, tail.sequence);
         if !has_commands_in_flight {
             // Timers and results can keep the window full, and must not starve the sessions.
             turns.window_ns += work_ns;

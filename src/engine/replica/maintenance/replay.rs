@@ -154,9 +154,10 @@ impl<D: Disk> ReplayLog<'_, D> {
     #[doc(hidden)]
     pub fn write_snapshot<S: Service>(&self, at: Place, state: &State<S>) -> io::Result<()> {
         let mut pace = |_| Ok(());
-        let mut writer = SnapshotWriter::create(self.disk, at.before, &mut pace)?;
-        state.snapshot(&mut writer)?;
-        writer.finish(at.stamp(self.group, state)).map(drop)
+        let written = SnapshotWriter::write_whole(self.disk, at.before, &mut pace, |writer| {
+            state.snapshot(writer).map(|()| at.stamp(self.group, state))
+        });
+        written.map(drop)
     }
 
     /// Applies about `bytes` of entries, starting at `from` and ending at or below `limit`. Returns
@@ -388,8 +389,6 @@ impl<D: Disk> ReplayLog<'_, D> {
         let _ = self.find_skipped(Place::of(from), Position(u64::MAX), state.skipped_mut());
         let at = self.apply(Place::of(from), limit, u64::MAX, state).map_err(io::Error::other)?;
         let mut pace = |_| Ok(());
-        let mut writer = SnapshotWriter::create(self.disk, before, &mut pace)?;
-        state.snapshot(&mut writer)?;
         let stamp = Stamp {
             generation: at.generation,
             before,
@@ -398,7 +397,10 @@ impl<D: Disk> ReplayLog<'_, D> {
             service_version: state.service_version(),
             ..from.clone()
         };
-        writer.finish(stamp).map(drop)
+        let written = SnapshotWriter::write_whole(self.disk, before, &mut pace, |writer| {
+            state.snapshot(writer).map(|()| stamp)
+        });
+        written.map(drop)
     }
 
     fn load<S: Service>(

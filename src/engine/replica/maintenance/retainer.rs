@@ -239,7 +239,7 @@ impl<D: Disk> Retainer<D> {
         let retention =
             Retention { limits, segment_bytes, now: time, end, snapshots: &kept, members };
         let segment = SegmentHeld { base, closed: self.closed(base, time)? };
-        let unsynced = kept.first().is_some_and(|&oldest| !self.output.covers(oldest));
+        let unsynced = kept.first().is_some_and(|&oldest| !self.output.require(oldest));
         let pin = retention.pin(&segment);
         let released =
             if let Some(Pin::Member(member)) = pin { self.release(member) } else { None };

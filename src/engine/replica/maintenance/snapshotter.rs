@@ -14,6 +14,7 @@
 mod confirmations;
 mod first_state;
 mod output_rebuild;
+mod storing;
 #[cfg(test)]
 mod tests;
 
@@ -36,9 +37,10 @@ use quorate_journal::Disk;
 use quorate_journal::output::OutputFloor;
 use quorate_journal::segment::reader::ReadFailure;
 use quorate_journal::snapshot::{
-    SnapshotError, SnapshotReader, SnapshotWriter, Stamp, history, remove_unfinished, set_aside,
-    set_aside_for, snapshot_name, snapshots, verify,
+    SnapshotError, SnapshotReader, Stamp, history, remove_unfinished, set_aside, set_aside_for,
+    snapshot_name, snapshots, verify,
 };
+use quorate_journal::space::{Budget, LogReserve};
 use quorate_machine::service::Service;
 use quorate_machine::session::{Checkpoint, State, StateLimits};
 
@@ -128,6 +130,7 @@ pub struct Snapshotter<D, S> {
     skipped: Option<Arc<Mutex<Skipped>>>,
     /// The results at the newest snapshot, until they are taken for recording.
     checkpoint: Option<Checkpoint>,
+    budget: Budget,
     output: OutputFloor,
     rebuilds: Rebuilds<S>,
     progress: Arc<Progress>,
@@ -178,6 +181,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             expected: Vec::new(),
             skipped: None,
             checkpoint: None,
+            budget: Budget::default(),
             output: OutputFloor::default(),
             rebuilds: Rebuilds::default(),
             progress: Arc::default(),
@@ -205,6 +209,12 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     #[doc(hidden)]
     pub const fn keep_history(&mut self, keeps: bool) {
         self.keeps_history = keeps;
+    }
+
+    /// Makes snapshots leave this space to the log.
+    #[doc(hidden)]
+    pub const fn reserve(&mut self, reserve: LogReserve) {
+        self.budget = Budget::new(reserve);
     }
 
     /// Plants bugs in the states that replay the log.
@@ -467,14 +477,9 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         Err(io::Error::other(format!("the service cannot restore its snapshot: {error}")))
     }
 
-    fn write(&self, work: &Work<S>, pace: Pace<'_>) -> io::Result<Stamp> {
-        let Work { state, at, .. } = work;
-        let position = at.before.position;
-        let mut writing = self.progress.counting("writing", None, pace);
-        let mut writer = SnapshotWriter::create(&self.disk, at.before, &mut writing)?;
-        state.snapshot(&mut writer)?;
-        let stamp = writer.finish(at.stamp(self.settings.group, state))?;
-        drop(writing);
+    fn write(&mut self, work: &Work<S>, pace: Pace<'_>) -> io::Result<Stamp> {
+        let position = work.at.before.position;
+        let stamp = self.store(work, pace)?;
         // Verify it first, because it lets older snapshots and segments be deleted.
         let mut verifying = self.progress.counting("verifying", Some(stamp.state_bytes), pace);
         match verify(&self.disk, self.settings.group, position, &mut verifying) {
@@ -519,7 +524,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let level = self.shared.words().feature_level.load(Ordering::Relaxed);
         let keeps = self.keeps_history && Capability::SnapshotHistory.is_enabled_at(level);
         for pair in positions.windows(2).take(old) {
-            if !self.output.covers(pair[1]) {
+            if !self.output.require(pair[1]) {
                 return Ok(());
             }
             // A full disk may have no room for the folder.

@@ -1,5 +1,6 @@
 //! Tests of whole clusters of cores.
 
+mod aegis;
 mod batches;
 mod client_rig;
 mod clients;

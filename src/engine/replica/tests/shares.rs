@@ -119,6 +119,45 @@ fn cheap_burst_passes_many_slow_sessions() {
 }
 
 #[test]
+fn slow_batch_of_a_session_that_was_cheap_delays_others_by_a_few_commands() {
+    for route in [Route::Own, Route::Gateway] {
+        for (bursts, count) in [(60, 1), (1, 200)] {
+            let mut costed = Costed::new(route, &[(CHEAP, 0), (CHEAP, 0), (2 * MS, 1)]);
+            costed.run(100);
+            (0..bursts).for_each(|_| _ = costed.burst(0, CHEAP, count));
+            costed.run(1100);
+            costed.send(0, 20 * MS, 100);
+            costed.run(5);
+            let took_ms = costed.burst(1, CHEAP, 1);
+            assert!(took_ms < 250, "{route:?}, {count}: {took_ms}");
+        }
+    }
+}
+
+#[test]
+fn slow_batch_straight_after_a_cheap_burst_enters_the_log_only_about_twice_as_deep() {
+    let mut costed = Costed::new(Route::Own, &[(CHEAP, 0), (CHEAP, 0), (2 * MS, 1)]);
+    costed.run(100);
+    costed.burst(0, CHEAP, 30);
+    costed.send(0, 2 * MS, 250);
+    costed.run(30);
+    let took_ms = costed.burst(1, CHEAP, 1);
+    assert!(took_ms < 150, "{took_ms}");
+}
+
+#[test]
+fn cheap_commands_after_slow_ones_wait_for_one_round_and_the_last_of_those() {
+    let mut loads = vec![(2 * MS, 1); 21];
+    loads[0] = (CHEAP, 0);
+    let mut costed = Costed::new(Route::Own, &loads);
+    costed.run(300);
+    (0..2).for_each(|_| _ = costed.burst(0, 40 * MS, 1));
+    let took_ms = [1, 200].map(|count| costed.burst(0, CHEAP, count));
+    // The bound leaves out the work in the log, and the sessions that are level with this one.
+    assert!(took_ms[0] < 2 * (20 * 5 + 40) && took_ms[1] < 400, "{took_ms:?}");
+}
+
+#[test]
 fn session_gets_its_share_beside_much_slower_commands() {
     let mut costed = Costed::new(Route::Own, &[(MS, 64), (20 * MS, 64)]);
     costed.until(|it| it.answered(1) >= 70);
@@ -133,6 +172,8 @@ fn idle_service_takes_a_cheap_burst_at_once_and_a_slow_one_in_turns() {
     let mut costed = Costed::new(Route::Own, &[(CHEAP, 0), (2 * MS, 0)]);
     costed.burst(0, CHEAP, 2000);
     costed.burst(1, 2 * MS, 30);
+    // This one goes through the slow start.
+    costed.burst(0, CHEAP, 200);
     for (user, cost_ns, expected) in [(0, CHEAP, 200..=200), (1, 2 * MS, 1..=20)] {
         costed.run(100);
         let tail = |it: &Costed| it.rig.world.nodes[0].core.log.tail().sequence.0;

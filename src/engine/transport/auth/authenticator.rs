@@ -16,6 +16,7 @@ use crossbeam_channel::Receiver;
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::aegis_mac;
 use super::keys::{KeyKind, Keyring, TAG_BYTES};
 use super::replay::NodeWindow;
 use crate::stream::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader};
@@ -135,6 +136,12 @@ impl Authenticator {
         self.keys.is_some()
     }
 
+    /// The answer for [`Network::offers_aegis`](crate::stream::network::Network::offers_aegis).
+    #[must_use]
+    pub fn offers_aegis(&self) -> bool {
+        self.is_keyed() && aegis_mac::is_fast()
+    }
+
     /// The keys in use, if the group has any.
     #[must_use]
     pub const fn keys(&self) -> Option<&Keyring> {
@@ -186,18 +193,21 @@ impl Authenticator {
     /// The MAC of a datagram, after `number` was called on its header. `parts` follow the header.
     #[must_use]
     pub fn tag(&self, header: &DatagramHeader, parts: [&[u8]; 2]) -> U64 {
-        let keys = self.keys.as_ref();
-        let key = keys.and_then(|keys| keys.find(KeyKind::of(header), header.key_id));
-        U64::new(key.map_or(0, |key| key.tag(&[header.as_bytes(), parts[0], parts[1]])))
+        self.sign(header, [header.as_bytes(), parts[0], parts[1]].into_iter())
     }
 
     /// As [`Authenticator::tag`], for the bytes of `head`, which start with the header, and then `body`.
     #[doc(hidden)]
     #[must_use]
     pub fn tag_pieces(&self, header: &DatagramHeader, head: &[u8], body: Pieces<'_>) -> U64 {
+        self.sign(header, core::iter::once(head).chain(body))
+    }
+
+    #[inline(always)]
+    fn sign<'a>(&self, header: &DatagramHeader, parts: impl Iterator<Item = &'a [u8]>) -> U64 {
         let keys = self.keys.as_ref();
         let key = keys.and_then(|keys| keys.find(KeyKind::of(header), header.key_id));
-        U64::new(key.map_or(0, |key| key.tag_of(core::iter::once(head).chain(body))))
+        U64::new(key.map_or(0, |key| key.mac(header.has_aegis(), parts)))
     }
 
     /// Authenticates an incoming datagram. Returns its length without the MAC, or counts a refusal.
@@ -226,6 +236,7 @@ impl Authenticator {
             key_id: header.key_id,
             node: header.node.get(),
             counter: header.counter.get(),
+            has_aegis: header.has_aegis(),
         };
         let (signed, tag) = bytes.split_last_chunk().unwrap_or((bytes, &[0; TAG_BYTES]));
         let judged = if signed.len() < size_of::<DatagramHeader>() && header.key_id != 0 {
@@ -251,7 +262,7 @@ impl Authenticator {
             tag: 0.into(),
         };
         let fields = behind.as_bytes().len() - TAG_BYTES;
-        let tag = key.tag(&[datagram, &behind.as_bytes()[..fields]]);
+        let tag = key.highway_hash(&[datagram, &behind.as_bytes()[..fields]]);
         behind.tag.set(tag);
         datagram.extend_from_slice(behind.as_bytes());
     }
@@ -279,6 +290,7 @@ impl Authenticator {
                     key_id: behind.key_id,
                     node: behind.node.get(),
                     counter: behind.counter.get(),
+                    has_aegis: false,
                 };
                 let signed = &bytes[..bytes.len() - TAG_BYTES];
                 self.judge(claim, signed, behind.tag.get(), is_elsewhere)
@@ -287,7 +299,7 @@ impl Authenticator {
         self.count(judged).then_some(datagram)
     }
 
-    /// Verifies the MAC, then the counter. Before that, only the key's kind and id are used.
+    /// Verifies the MAC, then the counter. Before that, only the key's kind and id and the algorithm are used.
     fn judge(
         &mut self,
         claim: Claim,
@@ -295,14 +307,15 @@ impl Authenticator {
         tag: u64,
         is_elsewhere: impl FnOnce(NodeId) -> bool,
     ) -> Result<(), KeyRefusal> {
-        let Claim { kind, key_id, node, counter } = claim;
+        let Claim { kind, key_id, node, counter, has_aegis } = claim;
         if key_id == 0 {
             return Err(KeyRefusal::Untagged);
         }
         let key = self.keys.as_ref().and_then(|keys| keys.find(kind, key_id));
         let key = key.ok_or(KeyRefusal::UnknownKey)?;
         // A single word comparison, so its time does not depend on where the MACs differ.
-        if key.tag(&[signed]) != tag && !self.mutants.has(Mutant::AnyTag) {
+        if key.mac(has_aegis, core::iter::once(signed)) != tag && !self.mutants.has(Mutant::AnyTag)
+        {
             return Err(KeyRefusal::WrongTag);
         }
         self.take_counter(kind, node, counter, is_elsewhere)
@@ -374,13 +387,14 @@ struct Claim {
     key_id: u8,
     node: u16,
     counter: u64,
+    has_aegis: bool,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::auth::keys::{Key, SECRET_BYTES};
-    use crate::stream::datagram::DatagramKind;
+    use crate::stream::datagram::{DatagramKind, FLAG_AEGIS};
     use quorate_base::types::Leadership;
 
     const GROUP: GroupId = GroupId(7);
@@ -409,6 +423,29 @@ mod tests {
         guard.number(&mut header);
         let tag = guard.tag(&header, [&[], body]);
         [header.as_bytes(), body, &tag.as_bytes()[..guard.tag_bytes()]].concat()
+    }
+
+    #[test]
+    fn datagram_of_either_mac_is_taken_once_and_with_no_bit_changed() {
+        for flags in [0, FLAG_AEGIS] {
+            let mut sender = guard(BOTH, 0);
+            let mut header = DatagramHeader { flags, ..header(DatagramKind::Data, 2) };
+            sender.number(&mut header);
+            let tag = sender.tag(&header, [b"bo", b"dy"]);
+            let highway =
+                ring(BOTH).signer(KeyKind::Group).unwrap().tag(&[header.as_bytes(), b"body"]);
+            assert_eq!(tag.get() == highway, flags == 0);
+            let datagram = [header.as_bytes(), b"body", tag.as_bytes()].concat();
+            let mut receiver = guard(BOTH, 0);
+            // A change of the magic, the version or the cluster is left to the parser.
+            for bit in (3 * 8..8 * 8).chain(16 * 8..datagram.len() * 8) {
+                let mut forged = datagram.clone();
+                forged[bit / 8] ^= 1 << (bit % 8);
+                assert!(refused(&mut receiver, &forged).is_some(), "bit {bit}");
+            }
+            assert_eq!(refused(&mut receiver, &datagram), None);
+            assert_eq!(refused(&mut receiver, &datagram), Some(KeyRefusal::Replayed));
+        }
     }
 
     fn refused(guard: &mut Authenticator, bytes: &[u8]) -> Option<KeyRefusal> {

@@ -13,6 +13,7 @@ use highway::{HighwayHash, HighwayHasher};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::aegis_mac::AegisKey;
 use super::keys::ENCRYPTION_BYTES;
 use crate::stream::datagram::{ChannelHeader, DatagramHeader, WelcomeBody};
 use crate::stream::pieces::Pieces;
@@ -39,6 +40,7 @@ const MESSAGE: u8 = 4;
 #[derive(Clone, Copy)]
 pub struct ChannelMac {
     key: [u64; 4],
+    aegis: AegisKey,
     side: Side,
     invitation: u64,
     sent: u64,
@@ -58,7 +60,8 @@ impl ChannelMac {
     pub fn new(key: [u8; 32], side: Side, invitation: u64) -> Self {
         let (words, _) = key.as_chunks::<8>();
         let key = core::array::from_fn(|n| u64::from_le_bytes(words[n]));
-        Self { key, side, invitation, sent: 0, received: 0 }
+        let aegis = AegisKey::derive(HighwayHasher::new(highway::Key(key)));
+        Self { key, aegis, side, invitation, sent: 0, received: 0 }
     }
 
     /// The invitation from which the key was derived.
@@ -135,6 +138,12 @@ impl ChannelMac {
         bytes: Pieces<'_>,
     ) -> u64 {
         let header = DatagramHeader { key_id: 0, counter, ..*header };
+        if header.has_aegis() {
+            // The header comes first, because it fills whole blocks.
+            return self
+                .aegis
+                .tag([header.as_bytes()], bytes.into_iter().chain([side_byte(sender)]));
+        }
         self.tag(&[&[sender as u8], header.as_bytes()], bytes)
     }
 
@@ -150,9 +159,37 @@ impl ChannelMac {
     }
 }
 
+const fn side_byte(side: Side) -> &'static [u8] {
+    match side {
+        Side::Client => &[Side::Client as u8],
+        Side::Leader => &[Side::Leader as u8],
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::stream::datagram::{DatagramKind, FLAG_AEGIS};
+    use quorate_base::types::{GroupId, Leadership};
+
+    #[test]
+    fn datagram_of_either_mac_opens_only_unchanged_and_at_the_other_end() {
+        let end = |side| ChannelMac::new([7; 32], side, 1);
+        let kind = DatagramKind::Data;
+        let plain = DatagramHeader::new(kind, GroupId(1), None, Leadership::default());
+        let aegis = DatagramHeader { flags: FLAG_AEGIS, ..plain };
+        for [header, other] in [[plain, aegis], [aegis, plain]] {
+            let seal = end(Side::Client).seal(&header, Pieces::one(b"body"));
+            let body = [seal.as_bytes(), b"body"].concat();
+            let highway = DatagramHeader { counter: 1.into(), ..header };
+            let highway = end(Side::Client).tag(&[&[1], highway.as_bytes()], [&b"body"[..]]);
+            assert_eq!(seal[1].get() == highway, !header.has_aegis());
+            assert_eq!(end(Side::Leader).open(&header, &body), Some((1, &b"body"[..])));
+            assert_eq!(end(Side::Client).open(&header, &body), None);
+            assert_eq!(end(Side::Leader).open(&other, &body), None);
+            assert_eq!(end(Side::Leader).open(&header, &body[..body.len() - 1]), None);
+        }
+    }
 
     #[test]
     fn carried_message_is_valid_once_unchanged_and_in_one_direction() {

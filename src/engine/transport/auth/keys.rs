@@ -4,12 +4,13 @@
 //! impersonate a node. Each datagram carries the id of its key, so keys can be rotated while the
 //! cluster runs. The first key of a kind signs, and all keys of that kind are accepted.
 //!
-//! The MAC is 64-bit `HighwayHash`. `docs/internals/decisions.md` gives the reasons.
+//! The MAC has 64 bits, of `HighwayHash` or of AEGIS-128L. `docs/internals/decisions.md` gives the reasons.
 
 use core::fmt::{self, Write};
 
 use highway::{HighwayHash, HighwayHasher};
 
+use super::aegis_mac::AegisKey;
 use super::identity_keys::{IDENTITY_KEY_KIND, IdentityKeys};
 use super::rotation::{Custody, Rotation};
 use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
@@ -101,6 +102,7 @@ pub struct Key {
     secret: [u8; SECRET_BYTES],
     /// A hasher initialised with the secret, cloned for each MAC.
     hasher: HighwayHasher,
+    aegis: AegisKey,
 }
 
 impl Key {
@@ -110,7 +112,9 @@ impl Key {
         assert!(id != 0, "0 stands for no key");
         let (words, _) = secret.as_chunks::<8>();
         let words = core::array::from_fn(|n| u64::from_le_bytes(words[n]));
-        Self { kind, id, secret, hasher: HighwayHasher::new(highway::Key(words)) }
+        let hasher = HighwayHasher::new(highway::Key(words));
+        let aegis = AegisKey::derive(hasher.clone()).prepared();
+        Self { kind, id, secret, hasher, aegis }
     }
 
     /// For deriving encryption keys, and for passing the key to another node.
@@ -119,13 +123,27 @@ impl Key {
         self.secret
     }
 
-    /// The MAC of the concatenated `parts`.
+    /// The keyed `HighwayHash` of the concatenated `parts`. Unlike an AEGIS tag, it may serve to derive a value.
+    #[must_use]
+    pub fn highway_hash(&self, parts: &[&[u8]]) -> u64 {
+        self.mac(false, parts.iter().copied())
+    }
+
+    /// The earlier name of [`Key::highway_hash`].
+    #[doc(hidden)]
     #[must_use]
     pub fn tag(&self, parts: &[&[u8]]) -> u64 {
-        self.tag_of(parts.iter().copied())
+        self.highway_hash(parts)
     }
+
+    /// The MAC of a datagram that consists of the concatenated `parts`.
+    #[doc(hidden)]
+    #[must_use]
     #[inline(always)]
-    pub(super) fn tag_of<'a>(&self, parts: impl Iterator<Item = &'a [u8]>) -> u64 {
+    pub fn mac<'a>(&self, has_aegis: bool, parts: impl Iterator<Item = &'a [u8]>) -> u64 {
+        if has_aegis {
+            return self.aegis.tag([], parts);
+        }
         let mut hasher = self.hasher.clone();
         for part in parts {
             hasher.append(part);

@@ -21,8 +21,8 @@ use super::send::{ChannelPath, Source};
 use crate::auth::channel_mac::ChannelMac;
 use crate::auth::replay::ChannelWindow;
 use crate::stream::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, FLAG_MTU_PROBE, FLAG_PROBES,
-    FLAG_REPAIR, NakRange, STATUS_MTU_PROBED, StatusBody,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_AEGIS, FLAG_LANE, FLAG_MTU_PROBE,
+    FLAG_PROBES, FLAG_REPAIR, NakRange, STATUS_MTU_PROBED, StatusBody,
 };
 use crate::stream::flow::{Pace, Report};
 use crate::stream::nak::Medium;
@@ -118,6 +118,8 @@ pub struct ChannelEnd {
     came: ChannelWindow,
     /// Present if the session is authenticated.
     mac: Option<ChannelMac>,
+    /// [`FLAG_AEGIS`] if the welcome has agreed on it, and otherwise 0.
+    mac_flag: u8,
     receiver: Receiver,
     input: ChannelInput,
     sender: Sender,
@@ -168,6 +170,7 @@ impl ChannelEnd {
             status_delay_ns: settings.status_delay_ns,
             came: ChannelWindow::default(),
             mac: None,
+            mac_flag: 0,
             receiver: Receiver::new(receiver, Position(0)),
             input: ChannelInput::new(channel),
             sender: Sender::new(sender, Position(0)),
@@ -196,11 +199,12 @@ impl ChannelEnd {
             // The same peer may now forward the channel, on a path for smaller datagrams.
             self.path = PathMtu::new(usize::MAX);
         }
-        self.path.replace_channel();
+        self.path.abandon_gap();
         self.growth = Growth::new(self.window_bytes);
         self.receiver.set_window_bytes(now, self.window_bytes);
         (self.session, self.epoch, self.peer) = (session, epoch, peer);
         (self.came, self.mac) = (ChannelWindow::default(), None);
+        self.mac_flag = 0;
         self.receiver.restart(Position(0));
         self.receiver.set_limit(now, Position(self.window_bytes));
         self.sender.restart(Position(0), Position(0));
@@ -214,6 +218,16 @@ impl ChannelEnd {
     /// Makes the channel that has just begun send and require this MAC.
     pub fn protect(&mut self, mac: ChannelMac) {
         self.mac = Some(mac);
+    }
+    /// Makes the channel that has just begun use AEGIS if `flags` have [`FLAG_AEGIS`].
+    #[doc(hidden)]
+    pub fn set_mac_flag(&mut self, flags: u8) {
+        self.mac_flag = flags & FLAG_AEGIS;
+    }
+    #[doc(hidden)]
+    #[must_use]
+    pub fn mac_flag(&self) -> u8 {
+        self.mac_flag
     }
     /// The end of the messages that were taken from the channel.
     #[must_use]
@@ -293,6 +307,10 @@ impl ChannelEnd {
     ) -> Result<(), ChannelError> {
         let (is_new, body) = match &self.mac {
             None => (self.came.take_datagram(header), body),
+            // Only the agreed algorithm protects an identity.
+            Some(_) if header.flags & FLAG_AEGIS != self.mac_flag => {
+                return Err(ChannelError::Body);
+            }
             Some(mac) => {
                 let (counter, body) = mac.open(header, body).ok_or(ChannelError::Body)?;
                 (self.came.take(counter), body)
@@ -408,7 +426,7 @@ impl ChannelEnd {
         output: &mut impl Source,
     ) -> usize {
         let mut header = *template;
-        header.flags |= FLAG_LANE | self.growth.peer_flags;
+        header.flags |= FLAG_LANE | self.growth.peer_flags | self.mac_flag;
         header.stamp = now.0.into();
         header.commit = self.receiver.received().position().0.into();
         if self.may_grow() {

@@ -71,7 +71,8 @@ impl<'p> Parts<'p> {
     }
     /// The first piece.
     #[inline(always)]
-    pub(super) fn front(&self) -> &'p [u8] {
+    #[must_use]
+    pub fn front(&self) -> &'p [u8] {
         self.front
     }
     /// The first `length` bytes, which must not exceed the remaining length.

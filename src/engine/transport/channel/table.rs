@@ -216,6 +216,11 @@ impl ChannelTable {
     pub fn protect(&mut self, channel: ChannelIndex, mac: ChannelMac) {
         self.channels[channel.0 as usize].end.protect(mac);
     }
+    /// See [`ChannelEnd::set_mac_flag`].
+    #[doc(hidden)]
+    pub fn set_mac_flag(&mut self, channel: ChannelIndex, flags: u8) {
+        self.channels[channel.0 as usize].end.set_mac_flag(flags);
+    }
     /// Closes a channel and frees its buffers.
     pub fn close(&mut self, channel: ChannelIndex) {
         self.detach(channel);

@@ -47,6 +47,13 @@ pub const FLAG_FENCED: u8 = 2;
 /// Hello: the client cannot reach the leader, and asks this node to forward its datagrams.
 pub const FLAG_FORWARD: u8 = 16;
 
+/// Any kind but a hello, from feature level 10: the datagram's MACs are AEGIS, and not `HighwayHash`. In a
+/// welcome, it holds for the whole channel.
+pub const FLAG_AEGIS: u8 = 16;
+
+/// Hello: the client computes AEGIS quickly.
+pub const FLAG_OFFERS_AEGIS: u8 = 2;
+
 /// Data, heartbeat: sent to the multicast group by a leader that chooses the transport per member.
 pub const FLAG_MULTICAST: u8 = 32;
 
@@ -90,6 +97,12 @@ pub const REFUSE_NAME_KEPT: u32 = 1 << 20;
 /// With [`REFUSE_BAD_CREDENTIAL`]: the credential is valid, but its identity has suspended names.
 #[doc(hidden)]
 pub const REFUSE_NAMES_SUSPENDED: u32 = 1 << 21;
+/// With [`RefuseReason::SessionsFull`]: the identity has reached the limit in the lower 16 bits.
+#[doc(hidden)]
+pub const REFUSE_IDENTITY_LIMIT: u32 = 1 << 22;
+/// With [`RefuseReason::SessionsFull`]: the anonymous clients have reached the limit in the lower 16 bits.
+#[doc(hidden)]
+pub const REFUSE_ANONYMOUS_LIMIT: u32 = 1 << 23;
 
 /// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -226,6 +239,12 @@ impl DatagramHeader {
             counter: U64::new(0),
         }
     }
+    /// Whether the datagram has [`FLAG_AEGIS`], which in a hello means something else.
+    #[must_use]
+    #[inline]
+    pub const fn has_aegis(&self) -> bool {
+        self.flags & FLAG_AEGIS != 0 && self.kind != DatagramKind::Hello as u8
+    }
     /// The leadership that the sender holds or follows.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
@@ -323,6 +342,12 @@ pub const STATUS_ENTERING: u32 = 4;
 pub const STATUS_MTU_PROBED: u32 = 8;
 /// [`StatusBody::flags`]: the sender has subscribers, which wait for each new commit position.
 pub const STATUS_SUBSCRIBED: u32 = 16;
+/// Status flag: the follower is so far behind in the stream that it drops new data.
+#[doc(hidden)]
+pub const STATUS_OVERRUN: u32 = 32;
+/// Status flag: the follower computes AEGIS quickly.
+#[doc(hidden)]
+pub const STATUS_OFFERS_AEGIS: u32 = 64;
 
 /// A receiver's progress report, which serves as acknowledgement and window update.
 #[derive(

@@ -13,6 +13,8 @@ pub(crate) struct Gap {
     pub(crate) due: Nanos,
     /// When the first NAK was sent. Valid only if `asked` is above 0.
     pub(crate) first_asked: Nanos,
+    /// When the last NAK was sent, until its retransmission has timed out.
+    pub(crate) awaited_since: Option<Nanos>,
     /// NAKs sent for it. Partial progress lowers this to 2, which resets the backoff.
     pub(crate) asked: u32,
 }
@@ -20,7 +22,7 @@ pub(crate) struct Gap {
 impl Gap {
     /// A newly detected gap whose first NAK is due at `due`.
     pub(crate) fn seen(from: Position, to: Position, due: Nanos) -> Self {
-        Self { from, to, due, first_asked: Nanos(0), asked: 0 }
+        Self { from, to, due, first_asked: Nanos(0), awaited_since: None, asked: 0 }
     }
     pub(crate) fn bytes(&self) -> u64 {
         self.to.since(self.from)
@@ -66,6 +68,7 @@ impl Gaps {
     pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut Gap> {
         self.list.get_mut(index)
     }
+    #[cfg(test)]
     pub(crate) fn iter(&self) -> core::slice::Iter<'_, Gap> {
         self.list.iter()
     }

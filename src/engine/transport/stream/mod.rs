@@ -1,5 +1,6 @@
 //! The reliable stream itself: datagrams, the sender and the receiver, retransmission and flow control.
 
+mod ask_limit;
 pub mod datagram;
 pub mod flow;
 mod gaps;

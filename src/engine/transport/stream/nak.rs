@@ -1,8 +1,9 @@
-//! NAK timing and congestion control: when a receiver requests missing bytes, and how many at once.
+//! NAK timing: when a receiver requests missing bytes, and when it takes a retransmission for lost.
 
+use super::gaps::Gap;
 use super::round_trip::RoundTrip;
 use quorate_base::prng::Prng;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Nanos, Position};
 
 /// How the sender's datagrams are delivered, which determines how soon a receiver sends a NAK.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -17,10 +18,6 @@ pub enum Medium {
     },
 }
 
-/// Initial limit on requested bytes that have not arrived.
-const ASK_BYTES_INITIAL: u64 = 256 * 1024;
-/// Floor of that limit. It always allows 64 datagrams of the default size.
-const ASK_BYTES_MIN: u64 = 96 * 1024;
 /// NAKs for one gap that are sent a round trip apart. After these, the interval doubles each time.
 const STEADY_RETRIES: u32 = 4;
 /// Most doublings of the interval.
@@ -28,52 +25,119 @@ const DOUBLINGS_MAX: u32 = 6;
 /// Longest interval between NAKs for one gap, in nanoseconds, unless the round trip is longer.
 const RETRY_MAX_NS: u64 = 100 * Nanos::MILLISECOND;
 
-const _: () = assert!(
-    ASK_BYTES_MIN
-        >= (quorate_base::limits::NAK_RANGES_MAX * quorate_base::limits::DATAGRAM_BYTES_DEFAULT)
-            as u64,
-    "one NAK full of lost datagrams is asked for at once"
-);
+/// The last retransmission that arrived. The sender answers NAKs in order, and their ranges by position.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Progress {
+    /// Its place in that order.
+    place: (Nanos, Position),
+    arrived_at: Nanos,
+    /// How long the next one may take after it.
+    patience_ns: u64,
+}
 
-/// Decides when a gap is due for a NAK, and limits the requested bytes in flight. The limit doubles
-/// per round trip while retransmissions arrive, and halves when they are lost. This keeps a receiver
-/// that is far behind from overflowing its own socket buffer.
+/// A retransmission of bytes that were requested several times. If it comes again, then it has answered
+/// an early NAK, and the later one was needless.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Doubt {
+    position: Position,
+    /// The least time that it has taken in that case.
+    took_ns: u64,
+    until: Nanos,
+}
+
+/// Decides when a gap is due for a NAK.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NakPace {
     medium: Medium,
     round_trip: RoundTrip,
     random: Prng,
-    ask_bytes: u64,
-    ask_bytes_max: u64,
-    halved_at: Nanos,
     /// When the first NAK for newly detected gaps is due.
     first_due: Nanos,
     /// When the initial round-trip estimate was last raised.
     guessed_at: Nanos,
+    progress: Option<Progress>,
+    doubt: Option<Doubt>,
 }
 
 impl NakPace {
-    pub(crate) fn new(medium: Medium, round_trip_ns: u64, window_bytes: u64, seed: u64) -> Self {
+    pub(crate) fn new(medium: Medium, round_trip_ns: u64, seed: u64) -> Self {
         Self {
             medium,
             round_trip: RoundTrip::new(round_trip_ns),
             random: Prng::new(seed),
-            ask_bytes: ASK_BYTES_INITIAL.min(window_bytes),
-            ask_bytes_max: window_bytes,
-            halved_at: Nanos(0),
             first_due: Nanos(0),
             guessed_at: Nanos(0),
+            progress: None,
+            doubt: None,
         }
     }
     pub(crate) fn fold(&mut self) {
-        (self.halved_at, self.first_due, self.guessed_at) = (Nanos(0), Nanos(0), Nanos(0));
+        self.first_due = Nanos(0);
+        self.guessed_at = Nanos(0);
+        self.restart();
+    }
+    /// Forgets the positions of the stream.
+    pub(crate) fn restart(&mut self) {
+        self.progress = None;
+        self.doubt = None;
+    }
+    /// Records that the bytes of `gap` from `position` on were retransmitted. Returns the time that they
+    /// took, if it is certain.
+    ///
+    /// By Karn's rule it is not after several NAKs, because the retransmission may answer any of them.
+    /// Before the first sample, that suggests that the initial estimate is too short. Later only a second
+    /// copy does, so that loss is not mistaken for latency.
+    pub(crate) fn repaired(&mut self, now: Nanos, position: Position, gap: &Gap) -> Option<u64> {
+        let asked_at = gap.awaited_since.unwrap_or(gap.first_asked);
+        let retry_ns = self.round_trip.retry_ns();
+        // The answers to one NAK leave together, so their spacing shows the link's speed.
+        let before = self.progress.filter(|before| before.place.0 == asked_at);
+        let spacing_ns = before.map_or(retry_ns, |before| now.since(before.arrived_at));
+        let patience_ns = (3 * spacing_ns).clamp(retry_ns / 8, retry_ns / 2);
+        self.progress =
+            Some(Progress { place: (asked_at, position), arrived_at: now, patience_ns });
+        let took_ns = now.since(gap.first_asked);
+        if gap.asked == 1 {
+            self.answered_after(took_ns);
+            return Some(took_ns);
+        }
+        if !self.round_trip.is_measured() {
+            self.guess_longer(now, took_ns);
+        }
+        if self.doubt.is_none_or(|doubt| now > doubt.until) {
+            let until = now.plus(2 * took_ns);
+            // The first NAKs may have been lost, so only the one before the last counts.
+            let took_ns = took_ns.min(now.since(asked_at) + retry_ns);
+            self.doubt = Some(Doubt { position, took_ns, until });
+        }
+        None
+    }
+    /// Records a retransmission that brought nothing new.
+    pub(crate) fn repaired_again(&mut self, now: Nanos, from: Position, to: Position) {
+        // With multicast it may answer another receiver, and then delays nothing that this one awaits.
+        if let (Some(progress), Medium::Unicast) = (&mut self.progress, self.medium) {
+            progress.arrived_at = now;
+        }
+        if let Some(doubt) = self.doubt.take_if(|doubt| (from..to).contains(&doubt.position)) {
+            self.answered_after(doubt.took_ns);
+        }
+    }
+    /// When `gap` is due. It is not lost while the retransmissions ahead of it keep arriving.
+    pub(crate) fn due(&self, gap: &Gap) -> Nanos {
+        let Some((asked_at, progress)) = gap.awaited_since.zip(self.progress) else {
+            return gap.due;
+        };
+        if (asked_at, gap.from) < progress.place {
+            return gap.due;
+        }
+        gap.due.max(progress.arrived_at.plus(progress.patience_ns))
     }
     pub(crate) fn round_trip(&self) -> &RoundTrip {
         &self.round_trip
     }
     /// Records the time from a NAK to its retransmission. On multicast, the retransmission may answer
     /// another receiver's earlier or later NAK, so samples after the first are clamped.
-    pub(crate) fn answered_after(&mut self, nanoseconds: u64) {
+    fn answered_after(&mut self, nanoseconds: u64) {
         let smoothed = self.round_trip.smoothed_ns();
         let doubtful =
             matches!(self.medium, Medium::Multicast { .. }) && self.round_trip.is_measured();
@@ -85,7 +149,7 @@ impl NakPace {
     }
     /// Raises the initial round-trip estimate, because retransmissions are too late or too often lost
     /// to give a sample. Acts once per two estimated round trips, and stays within `RETRY_MAX_NS`.
-    pub(crate) fn guess_longer(&mut self, now: Nanos, at_most_ns: u64) {
+    fn guess_longer(&mut self, now: Nanos, at_most_ns: u64) {
         if now.since(self.guessed_at) >= 2 * self.round_trip.smoothed_ns() {
             self.guessed_at = now;
             self.round_trip.raise(at_most_ns.min(RETRY_MAX_NS));
@@ -93,10 +157,6 @@ impl NakPace {
     }
     pub(crate) fn round_trip_mut(&mut self) -> &mut RoundTrip {
         &mut self.round_trip
-    }
-    /// The current limit on requested bytes in flight.
-    pub(crate) fn ask_bytes(&self) -> u64 {
-        self.ask_bytes
     }
     /// When to send the first NAK for a gap detected now. Gaps detected during the delay share that NAK.
     pub(crate) fn first(&mut self, now: Nanos) -> Nanos {
@@ -130,17 +190,6 @@ impl NakPace {
         let wait = (retry << doublings).min(RETRY_MAX_NS.max(retry));
         now.plus(wait + jitter_ns)
     }
-    /// Raises the limit after `bytes` of retransmissions have arrived.
-    pub(crate) fn repaired(&mut self, bytes: u64) {
-        self.ask_bytes = (self.ask_bytes + bytes).min(self.ask_bytes_max);
-    }
-    /// Halves the limit after a retransmission timed out, at most once per round trip.
-    pub(crate) fn repair_lost(&mut self, now: Nanos) {
-        if now.since(self.halved_at) >= self.round_trip.smoothed_ns() {
-            self.halved_at = now;
-            self.ask_bytes = (self.ask_bytes / 2).max(ASK_BYTES_MIN.min(self.ask_bytes_max));
-        }
-    }
 }
 
 #[cfg(test)]
@@ -149,7 +198,7 @@ mod tests {
 
     #[test]
     fn unicast_asks_at_once_and_again_after_about_a_round_trip() {
-        let mut pace = NakPace::new(Medium::Unicast, 100_000, 1 << 22, 1);
+        let mut pace = NakPace::new(Medium::Unicast, 100_000, 1);
         for _ in 0..64 {
             pace.round_trip_mut().sample(100_000);
         }
@@ -166,7 +215,7 @@ mod tests {
         let delays: Vec<u64> = (0..50)
             .map(|seed| {
                 let medium = Medium::Multicast { receivers: 4 };
-                NakPace::new(medium, 100_000, 1 << 22, seed).first(Nanos(0)).0
+                NakPace::new(medium, 100_000, seed).first(Nanos(0)).0
             })
             .collect();
         assert!(delays.iter().all(|&delay| delay < 100_000), "{delays:?}");
@@ -179,27 +228,10 @@ mod tests {
     #[test]
     fn gaps_seen_while_one_waits_are_asked_for_with_it() {
         let medium = Medium::Multicast { receivers: 2 };
-        let mut pace = NakPace::new(medium, 100_000, 1 << 22, 3);
+        let mut pace = NakPace::new(medium, 100_000, 3);
         let due = pace.first(Nanos(1_000));
         assert!(due > Nanos(1_000));
         assert_eq!(pace.first(Nanos(due.0 - 1)), due);
         assert!(pace.first(due) >= due);
-    }
-
-    #[test]
-    fn the_amount_asked_for_halves_once_per_round_trip_and_doubles_with_repairs() {
-        let mut pace = NakPace::new(Medium::Unicast, 100_000, 4 << 20, 1);
-        let before = pace.ask_bytes();
-        pace.repair_lost(Nanos(1_000_000));
-        pace.repair_lost(Nanos(1_000_001));
-        assert_eq!(pace.ask_bytes(), before / 2);
-        for _ in 0..20 {
-            pace.repaired(pace.ask_bytes());
-        }
-        assert_eq!(pace.ask_bytes(), 4 << 20);
-        for round in 2..40 {
-            pace.repair_lost(Nanos(round * 1_000_000));
-        }
-        assert_eq!(pace.ask_bytes(), ASK_BYTES_MIN);
     }
 }

@@ -84,6 +84,11 @@ pub trait Network {
     fn set_members(&mut self, _members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {}
     /// The number of payload bytes that fit in one datagram after the header and `prefix` bytes.
     fn body_bytes(&self, prefix: usize) -> usize;
+    /// Whether the datagrams have a MAC, and this host computes AEGIS quickly. A network that signs with an
+    /// [`Authenticator`](crate::auth::authenticator::Authenticator) can pass on its answer.
+    fn offers_aegis(&self) -> bool {
+        false
+    }
     /// Return `Some` to have small path MTUs and missing multicast detected. The network must
     /// then implement [`Network::send_on_path`].
     fn path_options(&self) -> Option<PathOptions> {

@@ -53,7 +53,7 @@ struct Gap {
 pub struct PathMtu {
     datagram_bytes: usize,
     gap: Option<Gap>,
-    /// The repairs that were lost on earlier channels. They count for the next gap.
+    /// The repairs that were lost for abandoned gaps. They count for the next gap.
     earlier_naks: u8,
     /// The size of the last probe, or 0.
     probed_bytes: u16,
@@ -111,9 +111,10 @@ impl PathMtu {
         self.gap = None;
     }
 
-    /// A new channel takes the place of one on the same path. A distant client gives up a stuck channel
-    /// sooner than enough repairs are lost, so their count must outlast it.
-    pub(crate) fn replace_channel(&mut self) {
+    /// The gap gets no more repairs: a new channel replaces a stuck one, or a member's bytes have left
+    /// the leader's memory. On a long path that happens before enough repairs are lost, so their count
+    /// must outlast the gap.
+    pub fn abandon_gap(&mut self) {
         if let Some(gap) = self.gap.take() {
             // The last one may only have been in flight.
             self.earlier_naks = (gap.naks.min(NAKS_MIN) - 1) as u8;

@@ -12,6 +12,7 @@
 //! * The window end never decreases, except in `restart`.
 //! * Incoming data leaves one gap slot free for `reopen`.
 
+use super::ask_limit::AskLimit;
 use super::datagram::NakRange;
 use super::gaps::{Gap, Gaps};
 use super::nak::{Medium, NakPace};
@@ -87,6 +88,7 @@ pub struct Receiver {
     window_bytes: u64,
     gaps: Gaps,
     pace: NakPace,
+    asks: AskLimit,
     /// End of the tracked range: every byte below is either received or in `gaps`.
     highest: Position,
     /// End of what the sender is known to have sent. It may be beyond the window.
@@ -113,7 +115,8 @@ impl Receiver {
         Self {
             window_bytes,
             gaps: Gaps::new(gaps_max),
-            pace: NakPace::new(medium, round_trip_ns, window_bytes, seed),
+            pace: NakPace::new(medium, round_trip_ns, seed),
+            asks: AskLimit::new(window_bytes),
             highest: start,
             tail: start,
             window_end: start.plus(window_bytes),
@@ -134,11 +137,14 @@ impl Receiver {
         self.waits_for_room = false;
         self.counters = ReceiverCounters::default();
         self.pace.fold();
+        self.asks.restart();
     }
 
     /// Discards all ranges and restarts at `start`, as for a new leadership. Keeps the round-trip estimate.
     pub fn restart(&mut self, start: Position) {
         self.gaps.clear();
+        self.pace.restart();
+        self.asks.restart();
         (self.highest, self.tail) = (start, start);
         self.limit = Position(u64::MAX);
         self.window_end = start.plus(self.window_bytes);
@@ -158,7 +164,7 @@ impl Receiver {
     ) -> DataOutcome {
         if to <= self.received().position() || to <= from {
             self.counters.duplicate_bytes += to.0.saturating_sub(from.0);
-            return DataOutcome::Duplicate;
+            return self.duplicate(now, from, to, repair);
         }
         self.tail = self.tail.max(to);
         if to > self.window_end {
@@ -239,6 +245,14 @@ impl Receiver {
     pub fn tail(&self) -> Position {
         self.tail
     }
+    /// Whether new data is likely to be dropped, because the receiver is over a window behind `sent` or
+    /// the known tail, or because its list of gaps is filling up.
+    #[doc(hidden)]
+    #[must_use]
+    #[inline]
+    pub fn is_overrun(&self, sent: Position) -> bool {
+        self.tail.max(sent) > self.window_end || self.gaps.len() > self.gaps.capacity() / 2
+    }
     #[must_use]
     pub fn gap_count(&self) -> usize {
         self.gaps.len()
@@ -290,12 +304,8 @@ impl Receiver {
     /// Fills `nak` with the due ranges, within the in-flight limit, and updates `next_due`. Returns
     /// the number of ranges.
     fn collect_due(&mut self, now: Nanos) -> usize {
-        let waiting = |gap: &&Gap| gap.asked > 0 && gap.due > now;
-        let on_the_way: u64 = self.gaps.iter().filter(waiting).map(Gap::bytes).sum();
-        if self.gaps.iter().any(|gap| gap.asked > 0 && gap.due <= now) {
-            self.pace.repair_lost(now);
-        }
-        let mut room = self.pace.ask_bytes().saturating_sub(on_the_way);
+        let mut in_flight = self.time_out(now);
+        let mut room = self.asks.bytes().saturating_sub(in_flight);
         let jitter_ns = self.pace.retry_jitter_ns();
         let mut count = 0;
         let mut index = 0;
@@ -307,7 +317,9 @@ impl Receiver {
                 index += 1;
                 continue;
             }
-            if room == 0 {
+            // A smaller part would cost a NAK and a gap for each datagram that arrives.
+            let least = if in_flight == 0 { 1 } else { gap.bytes().min(self.asks.part_bytes()) };
+            if room < least {
                 self.waits_for_room = true;
                 index += 1;
                 continue;
@@ -330,11 +342,39 @@ impl Receiver {
                 self.gaps.split(index, to);
             }
             room -= to.since(gap.from);
+            in_flight += to.since(gap.from);
             self.mark_asked(now, index, jitter_ns);
             index += 1;
         }
         self.counters.ranges += count as u64;
         count
+    }
+
+    /// Gives up the retransmissions that are overdue. Returns the bytes that are still awaited.
+    fn time_out(&mut self, now: Nanos) -> u64 {
+        let mut awaited = 0;
+        let mut lost = 0;
+        for gap in self.gaps.iter_mut().filter(|gap| gap.awaited_since.is_some()) {
+            gap.due = self.pace.due(gap);
+            if gap.due > now {
+                awaited += gap.bytes();
+            } else {
+                lost += gap.bytes();
+                gap.awaited_since = None;
+            }
+        }
+        if lost > 0 {
+            self.asks.lost(now, lost, self.pace.round_trip().smoothed_ns());
+        }
+        awaited
+    }
+
+    #[cold]
+    fn duplicate(&mut self, now: Nanos, from: Position, to: Position, repair: bool) -> DataOutcome {
+        if repair {
+            self.pace.repaired_again(now, from, to);
+        }
+        DataOutcome::Duplicate
     }
 
     fn mark_asked(&mut self, now: Nanos, index: usize, jitter_ns: u64) {
@@ -345,6 +385,7 @@ impl Receiver {
             self.counters.retries += 1;
         }
         gap.asked += 1;
+        gap.awaited_since = Some(now);
         gap.due = self.pace.again(now, gap.asked, jitter_ns);
         self.next_due = self.next_due.min(gap.due);
     }
@@ -378,7 +419,7 @@ impl Receiver {
         }
         self.counters.duplicate_bytes += to.since(from) - new_bytes;
         if new_bytes == 0 {
-            return DataOutcome::Duplicate;
+            return self.duplicate(now, from, to, repair);
         }
         self.move_window(now);
         DataOutcome::Placed { new_bytes }
@@ -394,22 +435,23 @@ impl Receiver {
         repair: bool,
         missing: &mut impl FnMut(Position, Position),
     ) -> u64 {
-        let (mut new_bytes, mut asked_bytes, mut shown) = (0, 0, None);
-        let measured = self.pace.round_trip().is_measured();
+        let mut new_bytes = 0;
+        let mut asked_bytes = 0;
+        let mut first = None;
         self.gaps.fill(from, to, |from, to, gap| {
             new_bytes += to.since(from);
             if repair && gap.asked > 0 {
                 asked_bytes += to.since(from);
-                shown = shown.or(round_trip_evidence(now, gap, measured));
+                first = first.or(Some((from, *gap)));
             }
             missing(from, to);
         });
-        match shown {
-            Some(RoundTripEvidence::Took(nanoseconds)) => self.pace.answered_after(nanoseconds),
-            Some(RoundTripEvidence::Longer(at_most_ns)) => self.pace.guess_longer(now, at_most_ns),
-            None => {}
+        if let Some((position, gap)) = first {
+            if let Some(took_ns) = self.pace.repaired(now, position, &gap) {
+                self.asks.answered_after(took_ns);
+            }
+            self.asks.arrived(asked_bytes, now.since(gap.awaited_since.unwrap_or(gap.first_asked)));
         }
-        self.pace.repaired(asked_bytes);
         if new_bytes > 0 && self.waits_for_room {
             self.next_due = self.next_due.min(now);
         }
@@ -448,27 +490,6 @@ impl Receiver {
             self.window_end = end;
             self.learn_tail(now);
         }
-    }
-}
-
-/// What a retransmission reveals about the round trip.
-#[derive(Clone, Copy)]
-enum RoundTripEvidence {
-    /// A sample, in nanoseconds.
-    Took(u64),
-    /// The round trip exceeds the estimate, but not this bound, in nanoseconds.
-    Longer(u64),
-}
-
-/// Karn's rule: after several NAKs, a retransmission may answer any of them, so it is not a sample.
-/// Before the first sample, it suggests that the initial estimate is too short. Later it is ignored,
-/// so that loss is not mistaken for latency.
-fn round_trip_evidence(now: Nanos, gap: &Gap, measured: bool) -> Option<RoundTripEvidence> {
-    let since_first_ns = now.since(gap.first_asked);
-    match gap.asked {
-        0 => None,
-        1 => Some(RoundTripEvidence::Took(since_first_ns)),
-        _ => (!measured).then_some(RoundTripEvidence::Longer(since_first_ns)),
     }
 }
 
@@ -634,6 +655,43 @@ mod tests {
         assert_eq!(receiver.round_trip().smoothed_ns(), 80_000);
         receiver.guess_round_trip(5_000_000);
         assert_eq!(receiver.round_trip().smoothed_ns(), 80_000, "measured is better than guessed");
+    }
+
+    /// A receiver that has measured a round trip of `round_trip_ns`, and lacks `100..1_100`.
+    fn behind(round_trip_ns: u64) -> Receiver {
+        let mut receiver = receiver(16);
+        receiver.hint_round_trip(round_trip_ns);
+        receiver.on_tail(NOW, Position(1_100));
+        assert_eq!(asked(&mut receiver, NOW), [(100, 1_100)]);
+        receiver
+    }
+    fn repair(receiver: &mut Receiver, now: Nanos, from: u64, to: u64) {
+        receiver.on_data(now, Position(from), Position(to), true, |_, _| {});
+    }
+
+    #[test]
+    fn range_is_not_asked_for_again_while_those_ahead_of_it_arrive() {
+        let mut receiver = behind(1_000_000);
+        let mut now = NOW.plus(1_000_000);
+        let mut again = Vec::new();
+        // A slow link needs several round trips for all of it, and loses the second datagram.
+        for from in (100..1_100).step_by(100).filter(|from| *from != 200) {
+            repair(&mut receiver, now, from, from + 100);
+            now = now.plus(400_000);
+            again.extend(asked(&mut receiver, now));
+        }
+        again.dedup();
+        assert_eq!(again, [(200, 300)]);
+    }
+
+    #[test]
+    fn second_copy_lengthens_a_measured_round_trip_and_a_loss_does_not() {
+        let mut receiver = behind(1_000_000);
+        assert_eq!(asked(&mut receiver, NOW.plus(2_000_000)), [(100, 1_100)]);
+        repair(&mut receiver, NOW.plus(9_000_000), 100, 1_100);
+        assert_eq!(receiver.round_trip().smoothed_ns(), 1_000_000);
+        repair(&mut receiver, NOW.plus(11_000_000), 100, 1_100);
+        assert!((1_750_000..=2_000_000).contains(&receiver.round_trip().smoothed_ns()));
     }
 
     #[test]

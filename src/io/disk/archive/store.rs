@@ -15,9 +15,11 @@ use std::time::Duration;
 use super::layout::{Label, Listing, PART_SUFFIX};
 use super::segment::{self, Frames, PIECE_BYTES, Pace, have_same_bytes, leads_to};
 use crate::disk::files::DiskFile;
+use crate::memory::hot_tier::free_bytes;
 use crate::random::random_u64;
 use quorate_base::types::{Generation, GroupId, Position};
 use quorate_journal::segment::header::SegmentHeader;
+use quorate_journal::space::{Limit, is_full};
 use quorate_journal::{DurableFile, parse_segment_name, segment_name};
 
 /// The most different copies of one segment of one generation.
@@ -34,7 +36,7 @@ pub(super) fn keep(
     fs::create_dir_all(archive)?;
     let listing = Listing::of(archive)?;
     remove_abandoned(&listing.parts);
-    let part = Part::write(archive, name, file, pace)?;
+    let part = Part::write(archive, name, file, pace).map_err(|it| explain(archive, file, it))?;
     let header = parse_segment_name(name).map(|base| segment::header(file, base)).transpose()?;
     // The copy has just read these bytes, so they are not throttled again.
     let frames = header.flatten().map(|header| Frames::read(file, header, &mut |_| pace(0)));
@@ -62,6 +64,14 @@ pub(super) fn keep(
         }
     }
     Err(io::Error::other(format!("the archive has {COPIES_MAX} different copies of {name}")))
+}
+
+/// Adds the sizes to a lack of space. The copy may use the reserve of a log on the same volume, because the segment is deleted
+/// next, and refusing it would keep that segment for good.
+fn explain(archive: &Path, file: &impl DurableFile, error: io::Error) -> io::Error {
+    let sizes = is_full(&error).then(|| file.length().ok().zip(free_bytes(archive).ok())).flatten();
+    let no_room = sizes.and_then(|(needed, free)| Limit::default().shortage_of(needed, free));
+    no_room.map_or(error, io::Error::from)
 }
 
 /// A synced copy under a temporary name, which is removed when this is dropped.

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
 use super::stats::Refused;
-use quorate_admin::catch_up_rate::Pace;
 use quorate_base::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use quorate_base::types::{Nanos, NodeId};
+use quorate_control::catch_up::pace::Pace;
 use quorate_control::catch_up::wire::{
     CatchUpError, CatchUpMessage, CatchUpNodes, LANE_BODY_BYTES_MAX, LANE_HEADER_BYTES,
     LANE_REQUEST_BYTES_MAX, ReadingEnd, decode, encode,
@@ -146,6 +146,10 @@ impl Connection {
     /// The peer's node ID, once it is known.
     pub(crate) fn node(&self) -> Option<NodeId> {
         self.node
+    }
+    /// The source address of an accepted connection, if it is known.
+    pub(crate) fn source(&self) -> Option<IpAddr> {
+        self.from
     }
     /// Describes the peer for messages.
     pub(crate) fn who(&self) -> String {

@@ -23,6 +23,8 @@ use quorate_sdk::security::certificates::Credentials;
 
 /// How long a command that must not be dropped waits for room in the queue.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time between two events about a snapshot that cannot be stored, in nanoseconds.
+const NOT_STORED_NS: u64 = 60 * Nanos::SECOND;
 
 /// The control thread's end of the catch-up transport.
 pub(crate) struct CatchUpHandler {
@@ -32,11 +34,12 @@ pub(crate) struct CatchUpHandler {
     unreachable: Vec<NodeId>,
     /// Repairs this node's files from its peers.
     pub(crate) repairs: RepairHandler,
+    report_not_stored_at: Nanos,
 }
 
 impl CatchUpHandler {
     pub(crate) const fn new(carrier: Option<TransferLink>, repairs: RepairHandler) -> Self {
-        Self { carrier, unreachable: Vec::new(), repairs }
+        Self { carrier, unreachable: Vec::new(), repairs, report_not_stored_at: Nanos(0) }
     }
 
     /// The next input from the transport, after the repairs and forwarded commands have seen it.
@@ -54,8 +57,14 @@ impl CatchUpHandler {
         Some(input)
     }
 
-    /// Advances the repair of damaged files.
+    /// Advances the repair of damaged files, and reports a fetched snapshot that the disk has refused.
     pub(crate) fn repair(&mut self, now: Nanos, events: &mut EventSink) {
+        if let Some(error) = self.carrier.as_ref().and_then(|link| link.not_stored.try_recv().ok())
+            && now >= self.report_not_stored_at
+        {
+            self.report_not_stored_at = now.plus(NOT_STORED_NS);
+            events.snapshot_not_stored(&error);
+        }
         if let Some(position) = self.carrier.as_ref().and_then(|link| link.counts.take_unreadable())
         {
             self.repairs.suspect(position);

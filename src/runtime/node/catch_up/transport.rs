@@ -26,19 +26,23 @@ use self::output::OutputTransfer;
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
-use quorate_admin::catch_up_rate::{Pace, read_range};
+use quorate_admin::log_ranges::read_range;
 use quorate_base::limits::{LANE_PIECE_BYTES, NODES_MAX};
-use quorate_base::link::{Purpose, Shared, Wake};
+use quorate_base::link::{Shared, Wake};
 use quorate_base::types::{Generation, GroupId, Nanos, NodeId, Position};
+use quorate_control::catch_up::outage::Outage;
+use quorate_control::catch_up::pace::Pace;
 use quorate_control::catch_up::wire::{CatchUpMessage, CatchUpNodes, ReadingEnd};
 use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpRequest, Fetched, MatchAnswer, SnapshotRequest, Source,
 };
 use quorate_io::clock::SystemClock;
+use quorate_io::net::eviction::{self, Candidate};
 use quorate_journal::Disk;
 use quorate_journal::segment::files::LogFiles;
 use quorate_journal::snapshot::incoming::{Incoming, IncomingSettings};
 use quorate_journal::snapshot::outgoing::Outgoing;
+use quorate_journal::space::LogReserve;
 use quorate_sdk::environment::catch_up::CatchUpNet;
 pub(crate) use quorate_sdk::environment::tls::TlsFault;
 use quorate_sdk::security::certificates::Credentials;
@@ -128,6 +132,8 @@ pub(crate) struct TransferLink {
     pub(crate) unproven: Receiver<TlsFailure>,
     /// Forwarded admin commands, and answers to them.
     pub(crate) passed: Receiver<Passed>,
+    /// Why a received snapshot could not be stored.
+    pub(crate) not_stored: Receiver<io::Error>,
 }
 
 /// The transport's settings at start.
@@ -140,6 +146,7 @@ pub(crate) struct TransferSettings {
     pub(crate) segment_bytes: u64,
     /// The rate limit for serving other nodes.
     pub(crate) bytes_per_second: u64,
+    pub(crate) reserve: LogReserve,
 }
 
 pub(crate) struct CatchUpTransport<D: Disk> {
@@ -155,6 +162,7 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     coming: Arc<AtomicU64>,
     unproven: Sender<TlsFailure>,
     passed: Sender<Passed>,
+    not_stored: Sender<io::Error>,
     poll: Poll,
     net: Box<dyn CatchUpNet>,
     connections: BTreeMap<usize, Connection>,
@@ -162,6 +170,7 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     /// For each node whose connection failed: the consecutive failures, and when to dial again.
     redial: BTreeMap<NodeId, (u32, Nanos)>,
     pace: Pace<NodeId>,
+    outage: Outage,
     /// The read buffer for log ranges, which is reused.
     buffer: Arc<[u8]>,
     /// The snapshot that is being received.
@@ -190,6 +199,7 @@ impl<D: Disk> CatchUpTransport<D> {
         let (news, to_control) = crossbeam_channel::bounded(CARRIER_MAILBOX_DEPTH);
         let (refusals, unproven) = crossbeam_channel::bounded(UNPROVEN_DEPTH);
         let (orders_of_others, passed) = crossbeam_channel::bounded(CARRIER_MAILBOX_DEPTH);
+        let (store_failures, not_stored) = crossbeam_channel::bounded(1);
         let counts = Arc::<TransferCounts>::default();
         let link = TransferLink {
             orders: to_carrier,
@@ -199,10 +209,11 @@ impl<D: Disk> CatchUpTransport<D> {
             coming: Arc::default(),
             unproven,
             passed,
+            not_stored,
         };
         let pace = Pace::for_members(settings.bytes_per_second);
         let carrier = Self {
-            incoming: Incoming::new(settings.incoming()),
+            incoming: Incoming::new(settings.incoming()).reserving(settings.reserve),
             outgoing: Outgoing::new(settings.incoming()),
             settings,
             disk,
@@ -216,12 +227,14 @@ impl<D: Disk> CatchUpTransport<D> {
             coming: Arc::clone(&link.coming),
             unproven: refusals,
             passed: orders_of_others,
+            not_stored: store_failures,
             poll,
             net,
             connections: BTreeMap::new(),
             next_token: FIRST_CONNECTION,
             redial: BTreeMap::new(),
             pace,
+            outage: Outage::default(),
             buffer: Arc::default(),
             of_repair: None,
             output: None,
@@ -238,6 +251,7 @@ impl<D: Disk> CatchUpTransport<D> {
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
             self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
+            self.outage.observe(now, self.shared.words());
             for event in &polled {
                 if event.token() == LISTENER {
                     self.accept(now);
@@ -252,6 +266,8 @@ impl<D: Disk> CatchUpTransport<D> {
             }
             self.fetch_output(now);
             self.outgoing.close_unused(now);
+            let log_end = Position(self.shared.words().verified.load(Ordering::Acquire));
+            let _ = self.incoming.review(&self.disk, now, log_end); // the next review tries again
         }
         self.send_last_answers();
     }
@@ -301,18 +317,28 @@ impl<D: Disk> CatchUpTransport<D> {
                         self.counts.refuse(Refused::Stranger);
                         continue;
                     }
-                    let accepted =
-                        self.connections.values().filter(|c| c.end() == ReadingEnd::Source);
-                    if accepted.count() >= ACCEPTED_MAX {
-                        self.counts.refuse(Refused::TooMany);
-                        continue;
-                    }
+                    self.make_room();
                     self.add(Connection::accepted(now, stream, from));
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 // The connection was aborted, or the process is out of file descriptors.
                 Err(_) => return,
             }
+        }
+    }
+
+    /// At the limit, closes a connection that has not named its node. A member has only one that has.
+    fn make_room(&mut self) {
+        let accepted = self.connections.iter().filter(|(_, it)| it.end() == ReadingEnd::Source);
+        if accepted.clone().count() < ACCEPTED_MAX {
+            return;
+        }
+        let strangers = accepted.filter(|(_, it)| it.node().is_none());
+        let candidates =
+            strangers.map(|(&key, it)| Candidate { key, source: it.source(), is_idle: false });
+        if let Some(victim) = eviction::victim(candidates) {
+            self.connections.remove(&victim.key);
+            self.counts.refuse(Refused::TooMany);
         }
     }
 
@@ -541,6 +567,8 @@ impl<D: Disk> CatchUpTransport<D> {
                     Fetched::Nothing
                 } else {
                     let come = self.incoming.take(&self.disk, &piece);
+                    // If the channel is full, an earlier failure is being reported.
+                    let come = come.map_err(|error| self.not_stored.try_send(error));
                     come.map_or(Fetched::Failed, Fetched::from)
                 };
                 self.tell(CatchUpInput::Fetched { number, what });
@@ -574,9 +602,12 @@ impl<D: Disk> CatchUpTransport<D> {
         let Some(connection) = self.connections.get_mut(&token) else { return Ok(()) };
         connection.flush(now)?;
         while let Some((to, wanted)) = connection.next_range() {
-            // A leader sync has no rate limit, because the cluster has no leader until it ends.
-            let limited =
-                !matches!(wanted, Wanted::Range(range) if range.purpose == Purpose::LeaderSync);
+            let limited = match wanted {
+                Wanted::Range(range) => self.outage.limits(now, Some(range.purpose)),
+                Wanted::Snapshot(_) => self.outage.limits(now, None),
+                // No commit waits for old output, which would take the link from the log.
+                Wanted::Output { .. } => true,
+            };
             if limited && self.pace.next_at(now) > now {
                 connection.put_off(wanted);
                 break;

@@ -155,7 +155,7 @@ impl ControlThread {
         if let Some(offer) = text.strip_prefix(OFFER_PREFIX) {
             self.receive_key_offer(from, offer, now)
         } else if let Some(inventory) = text.strip_prefix(REQUEST_PREFIX) {
-            Ok(self.receive_key_request(from, inventory))
+            Ok(self.receive_key_request(from, inventory, now))
         } else if let Some(why) = text.strip_prefix(FAILURE_PREFIX) {
             Ok(self.admin.survey.note_failure(now, from, why))
         } else if let Some(digest) = text.strip_prefix(COMPARE_PREFIX) {

@@ -96,27 +96,19 @@ impl ControlThread {
             }
         }
         let addresses = &mut self.cluster.members.addresses;
-        let is_misplaced = matches!(datagram, Datagram::Election(..))
-            && !addresses.hear(now, datagram.sender(), from, &mut self.events);
-        let admission = if is_misplaced {
-            Admission::Rejected
-        } else {
-            self.controller.receive(now, from, &datagram)
-        };
-        match (admission, &datagram) {
-            (Admission::Rejected, _) if addresses.awaits_name(now, datagram.sender(), from) => {}
-            (Admission::Rejected, _) => {
-                self.monitor.dropped.count_stranger();
-                addresses.report_source(now, datagram.sender(), from, &mut self.events);
-            }
-            (Admission::Admitted, Datagram::Election(envelope, _)) => {
-                if let Some(wall) = ControlDatagram::clock(bytes) {
-                    self.monitor.clock.hear(envelope.from, wall);
-                }
-                self.storage.retention.hear(envelope);
-            }
-            _ => {}
+        let receipt =
+            addresses.receive(now, from, &datagram, &mut self.controller, &mut self.events);
+        if receipt.is_from_stranger {
+            self.monitor.dropped.count_stranger();
         }
-        admission != Admission::Rejected
+        if let (Admission::Admitted, Datagram::Election(envelope, _)) =
+            (receipt.admission, &datagram)
+        {
+            if let Some(wall) = ControlDatagram::clock(bytes) {
+                self.monitor.clock.hear(envelope.from, wall);
+            }
+            self.storage.retention.hear(envelope);
+        }
+        receipt.admission != Admission::Rejected
     }
 }

@@ -132,7 +132,7 @@ impl ControlThread {
     fn follow_members(&mut self, now: Nanos) {
         self.receive_lists(now);
         let (members, words) = (&mut self.cluster.members, self.shared.words());
-        if members.follow_addresses(now, &mut self.controller, words, &self.core, &mut self.events)
+        if members.addresses.follow(now, &mut self.controller, words, &self.core, &mut self.events)
         {
             self.update_addresses(now);
         }

@@ -1,20 +1,20 @@
 //! The admin commands `rotate`, and the members' offers and requests of keys.
 
-use super::security::rotation::removed;
+use super::security::Security;
 use super::thread::ControlThread;
 use quorate_admin::protocol::codec::Forward;
-use quorate_admin::protocol::response::Exported;
 use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::rotation::{
     EdgeWithoutAuthority, MemberKeys, Named, OldKeySession, OldKeyUsers,
 };
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
+use quorate_assembly::key_exchange;
+use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_replica::clients::key_census::{Census, NAMED_MAX};
 use quorate_sdk::security::certificates::renewal::Holdings;
 use quorate_sdk::security::key_file::draw_secret;
 use quorate_transport::auth::keys::{KeyKind, Keyring};
-use quorate_transport::auth::rotation::{self, Nodes, Secrets, outdated};
+use quorate_transport::auth::rotation::{self, Nodes, Secrets};
 
 impl ControlThread {
     fn check_rotation(&self) -> Result<(), Refusal> {
@@ -49,15 +49,13 @@ impl ControlThread {
         Ok(self.forward(node, call, now))
     }
 
-    /// The removed members, from the feature level at which key files keep track of them.
     fn removed_members(&self) -> Option<Nodes> {
-        (self.controller.levels().in_use() >= LEVEL_6).then(|| removed(&self.controller))
+        key_exchange::tracked_removals(&self.controller)
     }
 
-    /// The removed members that may hold the group and client keys that stay in use.
     fn removed_holders(&self) -> Nodes {
-        let known = self.security.keys.guard.keys().zip(self.removed_members());
-        known.map(|(keys, removed)| keys.custody().holders(removed)).unwrap_or_default()
+        let keys = self.security.keys.guard.keys();
+        keys.map(|keys| key_exchange::removed_holders(&self.controller, keys)).unwrap_or_default()
     }
 
     /// The removed members that may hold the identity key that stays in use.
@@ -114,7 +112,9 @@ impl ControlThread {
     }
 
     pub(super) fn finish_rotation(&mut self, client_key: u32) -> Answer {
-        if let Some(node) = self.removed_holders().ids().first().filter(|_| !self.is_aborting()) {
+        let keys = self.security.keys.guard.keys();
+        let holder = keys.and_then(|it| key_exchange::holder_against_finish(&self.controller, it));
+        if let Some(NodeId(node)) = holder {
             return Err(Refusal::Declined(format!(
                 "node {node} was removed, and may hold the new keys; start the rotation again"
             )));
@@ -123,24 +123,12 @@ impl ControlThread {
     }
 
     fn is_aborting(&self) -> bool {
-        let keys = self.security.keys.guard.keys();
-        keys.is_some_and(|keys| keys.rotation().is_some() && keys.custody().is_abort)
+        self.security.keys.guard.keys().is_some_and(key_exchange::is_aborting)
     }
 
-    /// The answer to a member that cannot authenticate this node's datagrams: the key file, if its own is older.
-    ///
-    /// Only the certificate vouches for the request, so an id that a removed member has had gets nothing.
-    /// Neither does anybody if this node cannot record those ids.
-    pub(super) fn receive_key_request(&self, from: NodeId, inventory: &str) -> Response {
-        let is_member = self.controller.members().list().members().any(|it| it.node() == from);
-        let may_send = is_member
-            && self.check_rotation().is_ok()
-            && self.controller.levels().in_use() >= LEVEL_6
-            && self.security.keys.check_writable().is_ok();
-        let keys = self.security.keys.guard.keys();
-        let keys = keys.filter(|keys| !keys.custody().former.contains(from));
-        let newer = keys.filter(|keys| may_send && outdated::is_outdated(inventory, keys));
-        Response::Exported(Exported { text: newer.map(|keys| keys.text(&KeyKind::ALL)) })
+    pub(super) fn receive_key_request(&mut self, from: NodeId, text: &str, now: Nanos) -> Response {
+        let Security { rotation, keys, .. } = &mut self.security;
+        rotation.receive_request(now, (from, text), keys, &self.controller, &mut self.events)
     }
 
     fn edges_without_authority(&self, own: Option<&Holdings>) -> Vec<EdgeWithoutAuthority> {
@@ -169,7 +157,7 @@ impl ControlThread {
         let holdings = certificates.current.as_ref().map(|current| current.holdings());
         Response::MemberKeys(Box::new(MemberKeys {
             edges_without_authority: self.edges_without_authority(holdings.as_ref()),
-            old_key_hosts: handler.old_key_hosts().take(NAMED_MAX).collect(),
+            old_key_hosts: handler.exchange.old_key_hosts().take(NAMED_MAX).collect(),
             removed: self.removed_members().map(Nodes::ids),
             held_by_removed: self.removed_holders().ids(),
             identity_held_by_removed: self.removed_identity_holders().ids(),
@@ -188,7 +176,7 @@ impl ControlThread {
                 .map(|error| error.to_string()),
             problem: handler.problem(now).map(str::to_owned),
             old_key_subscribers: named(subscribers),
-            old_key_users: handler.census.as_ref().map(|it| self.old_key_users(it, identity)),
+            old_key_users: handler.exchange.census().map(|it| self.old_key_users(it, identity)),
         }))
     }
 

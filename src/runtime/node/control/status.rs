@@ -85,7 +85,12 @@ impl ControlThread {
             catch_up: self.catch_up.status(now, self.controller.catch_up()),
             retention: self.storage.retention.status(),
             memory_bytes: resident_bytes(std::process::id()),
-            disk: disk_health::status(self.controller.disk(), words, &self.storage.activity),
+            disk: disk_health::status(
+                self.controller.disk(),
+                words,
+                &self.storage.activity,
+                self.storage.full_bytes
+            ),
             event_outputs: answer!(EventOutputs { file: output(file), stderr: stderr.map(output) }),
             clock: self.monitor.clock.status(),
             controls: self.cluster.settings.status(self.security.names.setting()),

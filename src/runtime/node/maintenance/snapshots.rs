@@ -28,6 +28,7 @@ use quorate_io::process::background;
 use quorate_io::wake::{Parker, Waker};
 use quorate_journal::repair::scrub::trouble_in;
 use quorate_journal::snapshot::{SnapshotError, Stamp};
+use quorate_journal::space::{NoRoom, is_full};
 use quorate_replica::maintenance::progress::Progress;
 use quorate_replica::snapshotter::{SnapshotEvent, Snapshotter};
 use quorate_sdk::config::SnapshotSettings;
@@ -90,7 +91,9 @@ struct Failure {
 
 impl Failure {
     fn after(earlier: Option<&Self>, error: &io::Error, now: Nanos) -> Self {
-        let count = earlier.map_or(0, |it| it.count) + 1;
+        // A node that puts a snapshot off to keep serving must not be taken out of service for that.
+        let is_put_off = NoRoom::of(error).is_some_and(|it| it.needed_bytes <= it.free_bytes);
+        let count = earlier.map_or(0, |it| it.count) + u64::from(!is_put_off);
         Self { count, text: error.to_string(), retry_at: Some(now.plus(RETRY_NS)) }
     }
 
@@ -107,8 +110,6 @@ fn remedy(error: &io::Error) -> &'static str {
         let inner = error.get_ref()?;
         inner.downcast_ref::<io::Error>().or_else(|| inner.source()?.downcast_ref())
     });
-    let is_full =
-        |it: &io::Error| matches!(it.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
     // A service and its encoding give only the general kinds of error.
     let is_of_file = |it: &io::Error| {
         use ErrorKind::{InvalidData, InvalidInput, Other, UnexpectedEof};
@@ -407,6 +408,14 @@ mod tests {
         let second = fails(Some(&fails(None)));
         assert_eq!(second.problem(), None);
         assert!(fails(Some(&second)).problem().unwrap().starts_with("the last 3 snapshots"));
+    }
+
+    #[test]
+    fn snapshot_that_is_put_off_for_the_log_is_no_health_problem() {
+        let error = NoRoom { needed_bytes: 8, free_bytes: 10, reserved_bytes: 5 }.into();
+        let fails =
+            |earlier: Option<Failure>, _| Some(Failure::after(earlier.as_ref(), &error, Nanos(0)));
+        assert_eq!((0..5).fold(None, fails).unwrap().problem(), None);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use self::application::Application;
 use self::open::{Front, Handles, Opened, Opener};
-use self::settings::{description, output_settings, snapshot_settings, state_limits};
+use self::settings::{description, log_reserve, output_settings, snapshot_settings, state_limits};
 use self::wiring::{Ready, Wakers, wire};
 use super::{Node, NodeError, NodeOptions, has_diverged, host};
 use crate::erased::{AnyDisk, AnyEnvironment};
@@ -119,6 +119,7 @@ impl Node {
         );
         let mut snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
         snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
+        snapshotter.reserve(log_reserve(settings));
         snapshotter.wait_for(output.store.floor());
         // No tool can read a custom storage.
         if custom_storage::refuse(&settings.node.data_dir).is_ok() {

@@ -20,6 +20,7 @@ use quorate_journal::output::OutputSettings;
 use quorate_journal::repair::scrub::ScrubSettings;
 use quorate_journal::repair::worker::RepairWorker;
 use quorate_journal::segment::allocator::AllocatorSettings;
+use quorate_journal::space::LogReserve;
 use quorate_journal::state::description::Description;
 use quorate_machine::service::ServiceKind;
 use quorate_machine::session::{SessionLimits, StateLimits};
@@ -102,6 +103,7 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
         reboot_ns: 600 * Nanos::SECOND,
         primary_doublings: 0,
         session_timeout_ns: timing.session_timeout_ns,
+        session_quotas: settings.session_quotas(),
         multicast: false,
         client_pool_bytes: settings.transport.client_pool_bytes,
         sync_batch_bytes_max: settings.sync.batch_bytes_max,
@@ -122,7 +124,14 @@ pub(crate) fn carrier_settings(settings: &Settings) -> TransferSettings {
         addresses: settings.members.iter().map(|member| (member.id, member.catch_up)).collect(),
         segment_bytes: settings.group.segment_bytes,
         bytes_per_second: settings.catch_up.bytes_per_second,
+        reserve: log_reserve(settings),
     }
+}
+
+/// The space that the node's other work leaves to its log.
+pub(crate) fn log_reserve(settings: &Settings) -> LogReserve {
+    LogReserve::new(settings.group.segment_bytes, settings.disk.full_bytes)
+        .trimmed_to(settings.retention.limits)
 }
 
 /// Creates the state machine that repairs damaged files from peers.
@@ -143,7 +152,7 @@ pub(crate) fn repair_worker<D: Disk + Clone>(
         segment_bytes: settings.group.segment_bytes,
         interval_ns: settings.scrub.interval_ns,
     };
-    RepairWorker::new(disk, shared, scrub, SystemClock.now())
+    RepairWorker::new(disk, shared, scrub, SystemClock.now()).reserving(log_reserve(settings))
 }
 
 pub(crate) fn output_settings(settings: &Settings) -> OutputSettings {

@@ -272,6 +272,7 @@ pub(crate) fn wire(
             recording,
             output,
             activity: Arc::clone(&sync_thread.activity),
+            full_bytes: settings.disk.full_bytes,
             allocator: from_keeper,
             sync_failures: bounded(1),
         },

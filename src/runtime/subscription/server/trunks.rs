@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering;
 
 use mio::Token;
 
-use super::Server;
+use super::{Server, candidate};
 use crate::subscription::peer::Peer;
 use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::types::Nanos;
+use quorate_io::net::eviction;
 use quorate_sdk::subscription::trunk::{Branch, News, Trunk};
 use quorate_subscription::server::{Connection, LAG_WAIT_NS};
 
@@ -97,9 +98,13 @@ impl Server {
         }
         let (address, trunk) = (peer.address, Trunk::accept(peer.into_socket()));
         self.trunks.lines.insert(token, Line { trunk, address, subscriptions: 0, used_at: now });
-        let anonymous = self.trunks.lines.iter().rev().filter(|(_, line)| line.subscriptions == 0);
-        if let Some(oldest) = anonymous.map(|(token, _)| *token).nth(ANONYMOUS_TRUNKS_MAX) {
-            self.trunks.close(oldest);
+        let anonymous = self.trunks.lines.iter().filter(|(_, line)| line.subscriptions == 0);
+        let candidates =
+            anonymous.map(|(token, it)| candidate(*token, it.address, now.since(it.used_at)));
+        if candidates.clone().count() > ANONYMOUS_TRUNKS_MAX
+            && let Some(victim) = eviction::victim(candidates)
+        {
+            self.trunks.close(victim.key);
         }
     }
 

@@ -4,7 +4,9 @@ use crate::client::events::{ClientEvent, Status, take_loss};
 use crate::client::file::ClientConfig;
 use crate::client::session::{ConnectError, UdpClient};
 use quorate_base::types::{ClientSequence, Nanos, Timestamp};
-use quorate_client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTicket, Takeover};
+use quorate_client::{
+    Answer, ClientState, CloseCause, Obstacle, Refusal, Request, SessionTicket, Takeover,
+};
 use quorate_io::net::udp::UdpNetwork;
 
 /// Identifies a client on its thread. It stays the same when the client opens a new session.
@@ -26,14 +28,15 @@ pub(super) enum Event<'a> {
 pub(super) enum End {
     Expired,
     Replaced,
-    Other(String),
+    /// With the nodes' refusal, if that is the cause.
+    Other(String, Option<Obstacle>),
 }
 
 impl End {
     pub(super) fn of(cause: CloseCause) -> Self {
         match cause {
             CloseCause::SessionLost => Self::Expired,
-            _ => Self::Other(SESSION_ENDED.to_owned()),
+            _ => Self::Other(SESSION_ENDED.to_owned(), None),
         }
     }
 }
@@ -75,6 +78,7 @@ pub(super) trait Carrier: Send {
     fn awaited(&self) -> Option<(&UdpNetwork, Nanos)>;
     /// The number of the open channel, if there is one. It changes with the leader.
     fn channel(&self) -> Option<u64>;
+    fn obstacle(&self, line: LineId) -> Option<Obstacle>;
     fn diagnosis(&self, line: LineId) -> Option<String>;
 }
 
@@ -168,7 +172,7 @@ impl Carrier for Direct {
         } else if host.client.counters().lanes == 0
             && let Err(refusal) = host.check_credential()
         {
-            End::Other(refusal.to_string())
+            End::Other(refusal.to_string(), host.client.obstacle())
         } else if let ClientState::Closed(cause) = host.client.state() {
             End::of(cause)
         } else {
@@ -185,6 +189,10 @@ impl Carrier for Direct {
 
     fn channel(&self) -> Option<u64> {
         Some(self.host.as_ref()?.client.channel()?.0)
+    }
+
+    fn obstacle(&self, _: LineId) -> Option<Obstacle> {
+        self.host.as_ref()?.client.obstacle()
     }
 
     fn diagnosis(&self, _: LineId) -> Option<String> {

@@ -15,8 +15,8 @@ use crate::client::gateway::UdpGateway;
 use crate::client::session::ConnectError;
 use quorate_base::types::{ClientSequence, Nanos, Timestamp};
 use quorate_client::{
-    ClientState, Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket,
-    Takeover,
+    ClientState, Obstacle, Refusal, Request, SessionEvent, SessionKey, SessionOptions,
+    SessionTicket, Takeover,
 };
 use quorate_io::net::udp::UdpNetwork;
 
@@ -209,7 +209,7 @@ impl Carrier for Multiplexed {
                     return handler(line, Event::Loss(ClientEvent::CommandsInDoubt(range)));
                 }
                 SessionEvent::Replaced => End::Replaced,
-                SessionEvent::Refused(obstacle) => End::Other(obstacle.to_string()),
+                SessionEvent::Refused(obstacle) => End::Other(obstacle.to_string(), Some(obstacle)),
                 SessionEvent::Closed(cause) => End::of(cause),
                 _ => unreachable!("the lint above rejects a missing variant"),
             };
@@ -225,6 +225,11 @@ impl Carrier for Multiplexed {
 
     fn channel(&self) -> Option<u64> {
         Some(self.host.as_ref()?.gateway.channel.channel()?.0)
+    }
+
+    fn obstacle(&self, line: LineId) -> Option<Obstacle> {
+        let gateway = &self.host.as_ref()?.gateway;
+        gateway.channel.obstacle().or_else(|| gateway.obstacle(*self.keys.get(&line)?))
     }
 
     fn diagnosis(&self, line: LineId) -> Option<String> {

@@ -357,6 +357,7 @@ impl Line {
         match sent {
             Ok(request) => Poll::Ready(Ok(Step::Sent(request, decoder))),
             Err(refusal @ Refusal::TooLong { .. }) => {
+                self.queue[0].responder.refusal = Some(refusal);
                 Poll::Ready(Err(ClientError::NotSent(refusal.to_string())))
             }
             Err(_) => Poll::Pending,
@@ -400,7 +401,7 @@ impl Line {
                 let ticket = self.config.take_over.or(self.config.resume);
                 self.session.id = ticket.map(|ticket| ticket.session());
                 if let Err(error) = carrier.open(self.id, &self.config) {
-                    self.end_session(&End::Other(error.to_string()));
+                    self.end_session(&End::Other(error.to_string(), None));
                 }
             }
         }
@@ -464,7 +465,8 @@ impl Line {
         if !self.is_abandoned || !self.queue.is_empty() || !self.session.is_idle() {
             return false;
         }
-        if self.session.is_resumable || self.config.resume.is_some() || self.is_named() {
+        let is_kept = self.session.is_resumable || self.config.keep_session;
+        if is_kept || self.config.resume.is_some() || self.is_named() {
             carrier.abandon(self.id);
         }
         self.close(carrier, now).is_ready()
@@ -570,10 +572,10 @@ impl Line {
                 SESSION_ENDED,
             ),
             // A named client must not open its name again, because another may have it by now.
-            End::Other(reason) if self.is_named() && self.session.id.is_some() => {
+            End::Other(reason, _) if self.is_named() && self.session.id.is_some() => {
                 (None, Some(StopCause::SessionExpired), reason.as_str())
             }
-            End::Other(reason) => (None, None, reason.as_str()),
+            End::Other(reason, _) => (None, None, reason.as_str()),
         };
         // Whoever sees the event or a failed request must also see that the client has stopped.
         if let Some(cause) = cause {
@@ -595,9 +597,10 @@ impl Line {
         } else if breaks_order {
             self.refuse_jobs(StopCause::CommandNotSent);
         }
+        let obstacle = if let End::Other(_, obstacle) = end { *obstacle } else { None };
         for job in self.queue.drain(..) {
             self.backlog.release(&job.operation);
-            job.responder.not_sent(reason);
+            job.responder.with_obstacle(obstacle).not_sent(reason);
         }
     }
 
@@ -607,6 +610,7 @@ impl Line {
             return self.next_deadline;
         }
         let diagnosis = carrier.diagnosis(self.id);
+        let obstacle = carrier.obstacle(self.id);
         let cause = diagnosis.as_deref().unwrap_or(match carrier.state(self.id) {
             Some(ClientState::Open) => "earlier requests are unanswered",
             _ => NO_LEADER,
@@ -633,10 +637,11 @@ impl Line {
             if let Some(cause) = self.note_failure(&job.operation, carrier) {
                 self.refuse_jobs(cause);
             }
+            let responder = job.responder.with_obstacle(obstacle);
             if is_sent {
-                job.responder.end(Err(ClientError::Unknown));
+                responder.end(Err(ClientError::Unknown));
             } else {
-                job.responder.not_sent(format_args!("timed out: {cause}"));
+                responder.not_sent(format_args!("timed out: {cause}"));
             }
         }
         self.stop = self.stop.or(earlier_stop);

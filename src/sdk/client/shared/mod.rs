@@ -170,9 +170,34 @@ impl<M> Client<M> {
     /// Waits for the requests queued so far, and returns a ticket for [`ClientConfig::resume`]. From
     /// then on, dropping the client leaves the session open. Keep the ticket secret.
     pub fn ticket(&self) -> Pending<SessionTicket> {
-        Pending::new(self.with_timeout(Duration::MAX).start(Operation::Ticket), |ended| {
+        self.ticket_from(None)
+    }
+
+    /// As [`ticket`](Self::ticket), but the client that resumes gives its first command this number.
+    ///
+    /// Use it to repeat a command that an earlier client of a [named session](Self::open_session) may
+    /// have sent. The cluster compares the two, and the result is the stored reply,
+    /// [`ClientError::NumberReused`], or [`ClientError::Unknown`] if the reply is no longer stored.
+    /// Set [`ClientConfig::keep_session`] too, or dropping that client ends the session and its name.
+    ///
+    /// It fails with [`ClientError::NotSent`] if `number` is 0, or is beyond that of [`ticket`](Self::ticket).
+    pub fn ticket_at(&self, number: ClientSequence) -> Pending<SessionTicket> {
+        self.ticket_from(Some(number))
+    }
+
+    fn ticket_from(&self, number: Option<ClientSequence>) -> Pending<SessionTicket> {
+        Pending::new(self.with_timeout(Duration::MAX).start(Operation::Ticket), move |ended| {
             let text = ended?.bytes;
-            String::from_utf8_lossy(&text).parse().map_err(|_| ClientError::Undecodable(text))
+            let ticket = String::from_utf8_lossy(&text).parse::<SessionTicket>();
+            let ticket = ticket.map_err(|_| ClientError::Undecodable(text))?;
+            let next = ticket.next().0;
+            match number {
+                None => Ok(ticket),
+                Some(number) if (1..=next).contains(&number.0) => Ok(ticket.with_next(number)),
+                Some(ClientSequence(number)) => Err(ClientError::NotSent(format!(
+                    "the session cannot resume at command {number}; expected 1 to {next}"
+                ))),
+            }
         })
     }
 

@@ -6,7 +6,7 @@ use super::pending::ClientError;
 use crate::client::exit::{self, Unread};
 use crate::client::stop::StopCause;
 use quorate_base::types::{ClientSequence, Sequence};
-use quorate_client::{Lag, Outcome, ReadConsistency, SessionTicket, Takeover};
+use quorate_client::{Lag, Obstacle, Outcome, ReadConsistency, Refusal, SessionTicket, Takeover};
 use quorate_machine::service::Rejection;
 
 /// A request for [`Client::submit`](super::Client::submit) or [`Client::request`](super::Client::request).
@@ -119,6 +119,8 @@ pub struct Completion {
     result: Ended,
     failure: Option<Unread>,
     number: Option<ClientSequence>,
+    obstacle: Option<Obstacle>,
+    refusal: Option<Refusal>,
 }
 
 impl Completion {
@@ -126,6 +128,16 @@ impl Completion {
     /// was not sent.
     pub fn number(&self) -> Option<ClientSequence> {
         self.number
+    }
+
+    /// As [`Pending::obstacle`](super::Pending::obstacle).
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        self.obstacle
+    }
+
+    /// As [`Pending::refusal`](super::Pending::refusal).
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.refusal
     }
 
     /// Reads the result.
@@ -162,6 +174,9 @@ pub(super) struct Responder {
     is_command: bool,
     /// Set when a command is sent.
     pub(super) number: Option<ClientSequence>,
+    obstacle: Option<Obstacle>,
+    /// Set when the carrier refuses the request for good.
+    pub(super) refusal: Option<Refusal>,
 }
 
 impl Responder {
@@ -170,7 +185,7 @@ impl Responder {
         if is_command {
             exit::accepted();
         }
-        Self { recipient: Some(recipient), is_command, number: None }
+        Self { recipient: Some(recipient), is_command, number: None, obstacle: None, refusal: None }
     }
 
     pub(super) fn end(mut self, result: Ended) {
@@ -179,6 +194,12 @@ impl Responder {
 
     pub(super) fn not_sent(self, reason: impl std::fmt::Display) {
         self.end(Err(ClientError::NotSent(reason.to_string())));
+    }
+
+    /// Notes why the nodes give this request no session.
+    pub(super) fn with_obstacle(mut self, obstacle: Option<Obstacle>) -> Self {
+        self.obstacle = obstacle;
+        self
     }
 
     fn deliver(&mut self, mut result: Ended) {
@@ -195,7 +216,13 @@ impl Responder {
         if let Ok(response) = &mut result {
             response.number = self.number;
         }
-        let completion = Completion { result, failure, number: self.number };
+        let completion = Completion {
+            result,
+            failure,
+            number: self.number,
+            obstacle: self.obstacle,
+            refusal: self.refusal,
+        };
         match recipient {
             Recipient::Pending(sender) => drop(sender.send(completion)),
             Recipient::Collector(collector, token) => collector.collect(token, completion),

@@ -15,7 +15,7 @@ use crate::client::file::ClientFileError;
 use crate::client::stop::StopCause;
 use crate::idle::{Deadlines, Idle, IdleAction, IdleKind};
 use quorate_base::types::ClientSequence;
-use quorate_client::ReadOutcome;
+use quorate_client::{Obstacle, ReadOutcome, Refusal};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
 
@@ -105,6 +105,8 @@ pub struct Pending<T, E = Infallible> {
     response: oneshot::AsyncReceiver<Completion>,
     finish: Option<Finish<T, E>>,
     number: Option<ClientSequence>,
+    obstacle: Option<Obstacle>,
+    refusal: Option<Refusal>,
 }
 
 impl<T, E: Send + 'static> Pending<T, E> {
@@ -112,7 +114,13 @@ impl<T, E: Send + 'static> Pending<T, E> {
         response: oneshot::Receiver<Completion>,
         finish: impl FnOnce(Ended) -> Result<T, ClientError<E>> + Send + 'static,
     ) -> Self {
-        Self { response: response.into_future(), finish: Some(Box::new(finish)), number: None }
+        Self {
+            response: response.into_future(),
+            finish: Some(Box::new(finish)),
+            number: None,
+            obstacle: None,
+            refusal: None,
+        }
     }
 
     pub(super) fn failed(error: ClientError<E>) -> Self {
@@ -120,6 +128,8 @@ impl<T, E: Send + 'static> Pending<T, E> {
             response: oneshot::channel().1.into_future(),
             finish: Some(Box::new(|_| Err(error))),
             number: None,
+            obstacle: None,
+            refusal: None,
         }
     }
 }
@@ -130,6 +140,21 @@ impl<T, E> Pending<T, E> {
     #[must_use]
     pub fn number(&self) -> Option<ClientSequence> {
         self.number
+    }
+
+    /// Returns why the nodes refused the session that this request needed, once
+    /// [`wait_for`](Self::wait_for) or awaiting `&mut pending` has returned its error.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        self.obstacle
+    }
+
+    /// Returns [`Refusal::TooLong`] if the request was not sent because it exceeds the cluster's size
+    /// limit, and [`Refusal::NO_DEADLINES`] if it was not sent because of its deadline. It is known once
+    /// [`wait_for`](Self::wait_for) or awaiting `&mut pending` has returned the error.
+    #[must_use]
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.refusal
     }
 
     /// Blocks until the result is known.
@@ -204,6 +229,8 @@ impl<T, E> Future for Pending<T, E> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let response = ready!(Pin::new(&mut self.response).poll(context));
         self.number = response.as_ref().ok().and_then(Completion::number);
+        self.obstacle = response.as_ref().ok().and_then(Completion::obstacle);
+        self.refusal = response.as_ref().ok().and_then(Completion::refusal);
         let ended = response.map_or(Err(ClientError::Unknown), Completion::into_result);
         Poll::Ready(self.finish.take().expect("polled after completion")(ended))
     }

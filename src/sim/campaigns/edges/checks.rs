@@ -9,17 +9,20 @@
 //! * `edge_refused`: the cluster never acts with a higher token than an active edge.
 //! * `two_in_charge`: once the sides are connected and agree, only the owner acts.
 //! * `no_incident`: if both sides acted, an incident is raised, unless the edge lost its record.
+//! * `edge_replaced`: a node tells an edge that it is replaced exactly if a later instance of that edge
+//!   is connected to it at the same time.
 //! * `liveness`: after the faults, each location settles on one active owner.
 //!
 //! `strict_double` and `edge_refused` exempt an edge that was paused, voided, or fenced at a guard.
 
+use super::aimed::Moment;
 use super::links::{Direction, Item};
 use super::sites::Gate;
 use super::world::EdgeWorld;
 use crate::Violation;
 use quorate_base::frame::locations::Body;
 use quorate_base::types::Nanos;
-use quorate_handoff::{Claim, ClusterRecord, Side, Token};
+use quorate_handoff::{Claim, ClusterRecord, HandoffMessage, LinkId, Side, Token};
 
 /// The interval between the modules' device actions, ns.
 pub(super) const ACTS_NS: u64 = 200 * Nanos::MILLISECOND;
@@ -49,6 +52,24 @@ impl EdgeWorld {
         }
     }
 
+    /// Notes which connections are outdated, now that a node has accepted the connection `new`.
+    pub(super) fn note_connection(&mut self, new: LinkId) {
+        let own = &self.links[&new];
+        let rivals = self.links.iter().filter(|(_, link)| {
+            (link.site, link.node) == (own.site, own.node) && link.open[Direction::ToGroup as usize]
+        });
+        let latest = rivals.clone().map(|(_, link)| link.life).max();
+        self.outdated.extend(rivals.filter(|(_, link)| Some(link.life) < latest).map(|(id, _)| id));
+    }
+
+    /// Checks a message that a node sends to an edge.
+    pub(super) fn check_message(&mut self, link: LinkId, message: HandoffMessage) {
+        if message == HandoffMessage::Replaced && !self.outdated.remove(&link) {
+            let text = format!("the edge on {link:?} is told that it is replaced, but is not");
+            self.broken("edge_replaced", text);
+        }
+    }
+
     /// Lets every running module act on its devices, subject to the guards.
     pub(super) fn act(&mut self) {
         for place in 0..self.sites.len() {
@@ -62,6 +83,7 @@ impl EdgeWorld {
                     let local = self.nodes[node].clock.local(self.now);
                     self.nodes[node].masters.refused(local, place, token, seen);
                     self.coverage.hit("group-refused", 1);
+                    self.aim(Moment::ClusterRefused, place);
                     self.follow_node(node);
                 } else {
                     passed[0] |= node == self.leader;
@@ -90,15 +112,20 @@ impl EdgeWorld {
         let local = site.clock.local(self.now);
         let mut back = None;
         let mut refused = None;
+        let mut has_risen = false;
         for Gate { guard, disk, passed } in &mut site.guards {
             match guard.admit(local, token) {
                 Ok(_) => {
                     *disk = guard.highest();
                     back = back.or(passed.filter(|before| token < *before));
+                    has_risen |= *passed < Some(token);
                     *passed = (*passed).max(Some(token));
                 }
                 Err(refusal) => refused = refused.max(Some(refusal.seen)),
             }
+        }
+        if has_risen {
+            self.aim(Moment::TokenRose, place);
         }
         if let Some(before) = back {
             let text = format!("a guard of location {place} accepted token {token} after {before}");
@@ -109,6 +136,10 @@ impl EdgeWorld {
 
     /// Checks the invariants after a step.
     pub(super) fn check(&mut self) {
+        if let Some(link) = self.outdated.first() {
+            let text = format!("the edge on {link:?} is replaced, but was not told so");
+            self.broken("edge_replaced", text);
+        }
         for place in 0..self.sites.len() {
             let edge = self.sites[place].acts();
             let group: Vec<(usize, Token)> = (0..self.nodes.len())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::aimed::Moment;
 use super::links::{Direction, Item};
 use super::modules::Host;
 use super::plan::EdgeFlaw;
@@ -90,6 +91,7 @@ impl EdgeWorld {
             self.sites[site].raised += u64::from(incidents.saturating_sub(before));
             self.sites[site].incidents = incidents;
             self.sites[site].epoch = Epoch(new.epoch.get());
+            self.aim(Moment::Assigned, site);
         }
         self.log.push((record, Timestamp(self.now.0)));
         for node in 0..self.nodes.len() {
@@ -124,6 +126,11 @@ impl EdgeWorld {
             self.commit();
         }
         self.pending = None;
+        // A node that has missed the end of its own term learns of it before it campaigns again.
+        if self.leader != before && self.nodes[self.leader].masters.leads() {
+            self.nodes[self.leader].masters.resign();
+            self.follow_node(self.leader);
+        }
         if dies {
             self.restart(before);
         }
@@ -262,6 +269,7 @@ impl EdgeWorld {
             match output {
                 LocationsOutput::Log(record) => self.order(number, &record),
                 LocationsOutput::Say(link, word) => {
+                    self.check_message(link, word);
                     self.send(link, Direction::ToEdge, Item::Word(word));
                 }
                 LocationsOutput::Close(link) => self.close(link, Direction::ToGroup, true),

@@ -11,8 +11,10 @@
 //! * Once both sides are connected and agree, only the owner acts.
 //! * Each location has one active owner within `HEALED_NS` of the end of the faults.
 //!
-//! `checks.rs`, `modules.rs`, `releases.rs` and `tasks.rs` have the full list.
+//! `absence.rs`, `checks.rs`, `modules.rs`, `releases.rs` and `tasks.rs` have the full list.
 
+mod absence;
+mod aimed;
 mod checks;
 mod group;
 mod links;

@@ -37,6 +37,7 @@ pub const EDGE_STATES: &[&str] = &[
     "group-refused",
     "edge-refused",
     "guard-spoke",
+    "absent-edge-replaced",
     "reload-caught-up",
     "window-withheld",
     "module-edited",
@@ -81,12 +82,19 @@ impl EdgeWorld {
         // Most faults are short, but some outlast every timeout.
         let longest = [1, 5, 15, 45][self.random.below(4) as usize];
         let lasts = self.random.below(longest * Nanos::SECOND);
-        let over = self.now.plus(lasts);
+        let kind = EDGE_FAULTS[self.random.below(EDGE_FAULTS.len() as u64) as usize];
+        self.inject(kind, site, self.now, lasts);
+        self.draw_split(site);
+        let next = self.now.plus(self.random.below(6 * Nanos::SECOND));
+        self.schedule(next, Event::Drawn);
+    }
+
+    /// Schedules a fault of a kind in [`EDGE_FAULTS`], and its end `lasts` ns later.
+    pub(super) fn inject(&mut self, kind: &'static str, site: usize, at: Nanos, lasts: u64) {
         let bits = self.random.next_u64();
-        let kind = self.random.below(EDGE_FAULTS.len() as u64) as usize;
-        self.coverage.hit(EDGE_FAULTS[kind], 1);
+        self.coverage.hit(kind, 1);
         let back = Fault::Path(site, [true; 2], false);
-        let (fault, after) = match EDGE_FAULTS[kind] {
+        let (fault, after) = match kind {
             "link-reset" => (Fault::Path(site, [false; 2], true), Some(back)),
             "link-dead" => (Fault::Path(site, [false; 2], false), Some(back)),
             "link-one-way" => {
@@ -121,17 +129,16 @@ impl EdgeWorld {
                 (Fault::Want(site, wishes[bits as usize % wishes.len()]), None)
             }
         };
-        self.schedule(self.now, Event::Fault(fault));
+        self.schedule(at, Event::Fault(fault));
         if let Some(after) = after {
-            self.schedule(over, Event::Fault(after));
+            self.schedule(at.plus(lasts), Event::Fault(after));
         }
-        let next = self.now.plus(self.random.below(6 * Nanos::SECOND));
-        self.schedule(next, Event::Drawn);
     }
 
     pub(super) fn strike(&mut self, fault: Fault) {
         self.trace.line(self.now, || format!("FAULT {fault:?}"));
         match fault {
+            Fault::Path(site, ..) if self.sites[site].split_until > self.now => {}
             Fault::Path(site, path, refuses) => self.set_path(site, path, refuses),
             Fault::Election(dies) => self.elect(dies),
             Fault::GroupStarts => self.restart_group(),
@@ -203,6 +210,7 @@ impl EdgeWorld {
         for site in 0..self.sites.len() {
             self.set_path(site, [true; 2], false);
             self.sites[site].reached = true;
+            self.sites[site].split_until = Nanos(0);
             self.start_edge(site);
             self.follow_edge(site);
         }

@@ -100,6 +100,19 @@ impl EdgePlan {
         self.flaw.is_none() && self.faults_s > 0 && self.below("supervisors", 2) == 0
     }
 
+    /// Whether the edges stay away at the end. Supervised modules would blur the time of the takeover.
+    pub(super) fn has_absence(&self) -> bool {
+        self.flaw.is_none()
+            && self.faults_s > 0
+            && !self.has_supervisors()
+            && self.below("absence", 2) == 0
+    }
+
+    /// Whether some faults wait for a critical moment, and some outages outlast all timeouts.
+    pub(super) fn has_aimed_faults(&self) -> bool {
+        self.below("aimed-faults", 3) > 0
+    }
+
     /// A number that depends only on the seed and `name`.
     pub(super) fn below(&self, name: &str, bound: u64) -> u64 {
         Prng::new(Fingerprint::new(self.seed).bytes(name.as_bytes()).finish()).below(bound)

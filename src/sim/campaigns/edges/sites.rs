@@ -26,6 +26,8 @@ pub(super) struct Place {
     pub(super) stands_until: Nanos,
     /// By [`Direction`]: whether packets get through.
     pub(super) path: [bool; 2],
+    /// The path stays down until this time, whatever other faults end.
+    pub(super) split_until: Nanos,
     /// While the path is down, connection attempts fail at once instead of timing out.
     pub(super) refuses: bool,
     /// Whether the cluster's modules can reach the devices.
@@ -81,6 +83,7 @@ impl Place {
             edge: None,
             stands_until: Nanos(0),
             path: [true; 2],
+            split_until: Nanos(0),
             refuses: false,
             reached: true,
             guards: (0..guards).map(gate).collect(),
@@ -186,6 +189,7 @@ impl EdgeWorld {
             let node = &mut self.nodes[number];
             let local = node.clock.local(self.now);
             if node.masters.connected(local, &place, id, life) {
+                self.note_connection(id);
                 self.send(id, Direction::ToEdge, Item::Welcome(attempt));
                 self.tell_record(id);
                 self.follow_node(number);

@@ -1,6 +1,6 @@
 //! The state and event loop of an edge simulation run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use zerocopy::FromZeros;
 
@@ -92,6 +92,8 @@ pub(super) struct EdgeWorld {
     pub(super) pending: Option<Record>,
     pub(super) sites: Vec<Place>,
     pub(super) links: BTreeMap<LinkId, Link>,
+    /// The connections whose edge must be told at once that it is replaced.
+    pub(super) outdated: BTreeSet<LinkId>,
     /// The number of connections opened so far.
     pub(super) linked: u64,
     pub(super) releases: Releases,
@@ -117,6 +119,9 @@ pub fn run_edges(plan: &EdgePlan, text: bool) -> Outcome {
         world.calm = false;
         world.begin_releases();
         world.run_phase(CODE_HEALED_NS);
+    }
+    if world.violation.is_none() && plan.has_absence() {
+        world.keep_edges_away();
     }
     world.outcome()
 }
@@ -157,6 +162,7 @@ impl EdgeWorld {
             pending: None,
             sites,
             links: BTreeMap::new(),
+            outdated: BTreeSet::new(),
             linked: 0,
             releases: Releases::default(),
             supervised: Supervised::default(),

@@ -1,11 +1,16 @@
 //! An operator who recovers single nodes, thinks better of it, and goes back to the old cluster or to
 //! an earlier try. Only one history runs at a time, until all nodes start in any order.
+//!
+//! # Invariants
+//!
+//! * `advice`: a plain `recover` on one of the nodes ends a contest, because no history serves.
 
 use super::losses::Consent;
 use super::operator::Backup;
 use super::{Campaign, Checked, MEETING_NS, MS};
 use crate::check::Violation;
 use crate::host::machine::Alone;
+use quorate_control::controller::Advice;
 
 const TURNS_MAX: u64 = 4;
 
@@ -39,7 +44,31 @@ impl Campaign {
             self.wait(2 * MEETING_NS)?;
             self.check_start(&all)?;
         }
+        if all.iter().all(|node| self.serves(*node).is_none()) {
+            self.end_contest(&all)?;
+        }
         Ok(())
+    }
+
+    /// A node may refuse because a neighbour has a longer log, so the operator tries each in turn.
+    fn end_contest(&mut self, all: &[usize]) -> Checked {
+        let mut contesting = all.to_vec();
+        contesting.retain(|node| {
+            let step = self.ask(*node, |it, _| it.next_step()).flatten();
+            step.is_some_and(|step| matches!(step.advice, Advice::Choose))
+        });
+        for &node in &contesting {
+            self.recover_with(node, false)?;
+            if self.ask(node, |it, _| it.order().is_some()) == Some(true) {
+                self.world.coverage.hit("contest-ended", 1);
+                return self.leader_among([node]).map(drop);
+            }
+        }
+        if contesting.is_empty() {
+            return Ok(());
+        }
+        let text = format!("all of {contesting:?} refuse `recover`: {}", self.world.describe());
+        Err(Violation::new("advice", text))
     }
 
     /// Runs one history, with or without clients. No command is left on its way to the next.

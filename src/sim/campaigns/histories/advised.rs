@@ -96,11 +96,17 @@ impl Plan {
         node == 2 && self.advised_shape() == Some(Shape::PairWithTieBreaker)
     }
 
-    /// The feature level of the first release, if the script upgrades the cluster.
+    /// The feature level of the first release, if the script needs an older one.
     pub(crate) fn first_release_level(&self) -> Option<u64> {
         let upgrades =
             matches!(Disaster::of(self), Disaster::RestoreBeforeUpgrade | Disaster::UpgradeTwice);
-        (upgrades && self.advised_shape().is_some()).then_some(LEVEL_7)
+        let has_story = self.uses(crate::features::Feature::Histories) && Story::of(self).is_some();
+        let is_old = if has_story {
+            self.has_older_rule()
+        } else {
+            upgrades && self.advised_shape().is_some()
+        };
+        is_old.then_some(LEVEL_7)
     }
 }
 

@@ -64,6 +64,7 @@ pub const HISTORY_STATES: &[&str] = &[
     "recovery-abandoned",
     "start-contested",
     "start-decided",
+    "contest-ended",
     "advice-followed",
     "printed-advice-followed",
     "two-leaders",
@@ -133,7 +134,7 @@ pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
     world.begin();
     // Outside the fault phase, the simulated operator leaves the sites alone.
     world.phase = Phase::Calm;
-    world.faults.interruptions.when = Interrupt::AtRandom;
+    world.faults.interruptions.lend().set(Interrupt::AtRandom);
     let random = Prng::new(plan.seed ^ 0x5249_5641);
     let losses = Story::of(plan).is_none().then(Losses::new);
     let mut campaign = Campaign {

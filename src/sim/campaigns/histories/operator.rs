@@ -36,7 +36,7 @@ impl Campaign {
     pub(super) fn operate(&mut self) -> Checked {
         self.world.checks.suspend();
         self.world.overwritten = Some(Vec::new());
-        self.world.faults.interruptions.when = Interrupt::Never;
+        self.world.faults.interruptions.lend().set(Interrupt::Never);
         if let Some(shape) = Shape::of(&self.world.plan) {
             return self.follow_printed_advice(shape);
         }

@@ -24,7 +24,7 @@ const ATTEMPTS_MAX: usize = 100;
 impl Campaign {
     pub(super) fn pay_across_restores(&mut self) -> Checked {
         self.world.checks.suspend();
-        self.world.faults.interruptions.when = Interrupt::Never;
+        self.world.faults.interruptions.lend().set(Interrupt::Never);
         let nodes: Vec<_> = (0..self.world.plan.nodes).collect();
         if self.world.plan.durability.leader == DurabilityLevel::Memory {
             self.lose_term_beside_former_leader()?;

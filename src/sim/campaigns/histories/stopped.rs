@@ -92,7 +92,7 @@ impl Campaign {
         self.world.machines[node].abandons =
             own.counter > 0 && led.is_some_and(|log| log.last.generation != own);
         self.world.coverage.hit("stopped-log-discarded", 1);
-        self.world.discard_log(node, None)?;
+        self.world.faults.interruptions.lend().discard_log(&mut self.world, node, None)?;
         self.world.start(node)
     }
 

@@ -9,18 +9,20 @@
 //!   [`LAG_NS`] ago. A diverged node sends no message.
 //! * `stream_access`: a subscriber gets only its stream, and nothing from after its revocation. One
 //!   of all streams gets exactly what it may read of each entry.
+//! * `stream_whole`: the library delivers each message whose last packet has arrived, also after a
+//!   connection has broken inside that message.
 
 use std::collections::VecDeque;
 
-use super::{Checked, MS};
+use super::{Checked, MS, reader};
 use crate::check::Violation;
 use crate::host::machine::Machine;
 use crate::workload::ledger::Ledger;
 use crate::world::World;
 use quorate_base::frame::output::StreamName;
-use quorate_base::types::Nanos;
-use quorate_journal::output::Cursor;
-use quorate_subscription::entry;
+use quorate_base::types::{Generation, Nanos};
+use quorate_journal::output::{Cursor, ReadError};
+use quorate_subscription::{entry, sessions};
 
 /// The documented 2 s, and the time in which a deposed leader notices, ns.
 const LAG_NS: u64 = 2300 * MS;
@@ -73,7 +75,7 @@ impl GroundTruth {
     }
 }
 
-fn require(
+pub(super) fn require(
     holds: bool,
     checker: &'static str,
     machine: &Machine,
@@ -105,6 +107,10 @@ pub(super) fn published(machine: &Machine, stream: StreamName) -> impl Iterator<
 
 /// Checks that the commands in `read` are the start of the node's stream.
 pub(super) fn shares(machine: &Machine, stream: StreamName, read: &[u64]) -> Checked {
+    // This runs for each batch of messages, and comparing slices is much faster than filtering.
+    if stream == Ledger::ALL && ledger(machine).starts_with(read) {
+        return Ok(());
+    }
     let shared =
         published(machine, stream).zip(read).take_while(|(own, read)| own == *read).count();
     require(shared == read.len(), "stream_resume", machine, || {
@@ -153,9 +159,45 @@ pub(super) fn entry(
     })
 }
 
+/// Checks that a library has delivered the `arrived` messages that a node has sent it.
+pub(super) fn delivered(machine: &Machine, arrived: usize, delivered: usize) -> Checked {
+    require(delivered >= arrived, "stream_whole", machine, || {
+        format!("has sent {arrived} messages, and the library delivers {delivered}")
+    })
+}
+
+/// Whether the session of `generation` was lost without a trace, and its tag was drawn again. That is a
+/// documented limit of standard clients.
+pub(super) fn is_tag_reused(
+    machine: &Machine,
+    stream: StreamName,
+    session: &[u8],
+    generation: Generation,
+) -> bool {
+    let (current, cuts) = reader(machine).history(stream);
+    let (lineage, _) = reader(machine).lineage();
+    let mut known = cuts.iter().map(|&(generation, _)| generation).chain([current]);
+    known.clone().all(|other| other != generation)
+        && known.any(|other| session == sessions::name(stream, other, &lineage))
+}
+
 pub(super) fn reports_complete(machine: &Machine) -> bool {
     let output = machine.process.as_ref().and_then(|process| process.output.as_ref());
     output.is_some_and(|output| output.store.history().completeness().missing == 0)
+}
+
+/// Whether no read fails for now. A full disk can leave an index file missing, and the node rebuilds it
+/// only at its next attempt.
+pub(super) fn is_readable(machine: &Machine) -> bool {
+    let output = machine.process.as_ref().and_then(|process| process.output.as_ref());
+    let mut reader = output.expect("it reports a complete history").store.reader();
+    let mut cursor = Cursor::new(Ledger::ALL, 1);
+    loop {
+        match reader.read(&mut cursor, 4096, |_, _| {}) {
+            Ok(1..) => {}
+            end => return !matches!(end, Err(ReadError::Io(_))),
+        }
+    }
 }
 
 /// Reads every stream of a node from its first message.

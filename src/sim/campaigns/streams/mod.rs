@@ -2,11 +2,14 @@
 //! lose committed entries.
 //!
 //! The nodes run the production output store and the server's decisions. Subscribers exchange
-//! SoupBinTCP bytes with them. `checks.rs` lists the invariants.
+//! SoupBinTCP bytes or MoldUDP64 datagrams with them. `checks.rs`, `program.rs` and `mold` list the
+//! invariants.
 
 mod checks;
 mod disasters;
+mod mold;
 mod operator;
+mod program;
 mod server;
 mod subscriber;
 #[cfg(test)]
@@ -15,18 +18,21 @@ mod tests;
 
 use self::checks::GroundTruth;
 use self::disasters::Disaster;
+use self::mold::MoldFeed;
 use self::operator::Operator;
 use self::server::Server;
 use self::subscriber::Subscriber;
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
 use crate::features::{Feature, Overrides};
+use crate::host::machine::Machine;
 use crate::world::plan::Plan;
 use crate::world::{Outcome, World, play_out};
-use quorate_base::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
+use quorate_base::limits::{MESSAGE_BYTES_MAX, SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
 use quorate_base::link::{Durability, DurabilityLevel};
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
+use quorate_journal::output::{OutputReader, OutputSettings};
 
 /// The states that a stream campaign must reach.
 #[doc(hidden)]
@@ -43,7 +49,12 @@ pub const STREAM_STATES: &[&str] = &[
     "output-filled",
     "subscriber-resumed",
     "subscriber-cut",
+    "cut-inside-message",
     "subscriber-revoked",
+    "position-restored",
+    "mold-gap-filled",
+    "mold-session-ended",
+    "mold-queue-full",
     "history-verified",
 ];
 
@@ -83,6 +94,20 @@ impl Plan {
         self.fault_gap_ns = u64::MAX / 4;
     }
 
+    /// Whether some entries publish more than a packet holds.
+    pub(crate) fn has_long_messages(&self) -> bool {
+        self.streams && self.chance("long-messages", 25)
+    }
+
+    /// Gives the output queue the room for such an entry, if the run has any.
+    pub(crate) fn with_room_for_messages(&self, settings: OutputSettings) -> OutputSettings {
+        if !self.has_long_messages() {
+            return settings;
+        }
+        let entry_bytes = settings.entry_bytes + 2 * MESSAGE_BYTES_MAX;
+        OutputSettings { entry_bytes, queue_bytes: entry_bytes.next_power_of_two(), ..settings }
+    }
+
     fn disasters(&self) -> Vec<Disaster> {
         let count = if self.chance("three-disasters", 33) { 3 } else { 2 };
         let mut random = self.random("disasters");
@@ -97,20 +122,28 @@ struct Campaign {
     /// By node, while it runs.
     servers: Vec<Option<Server>>,
     subscribers: Vec<Subscriber>,
+    feeds: Vec<MoldFeed>,
     operator: Operator,
     truth: GroundTruth,
+}
+
+/// The output store's reader on a node that has a server.
+fn reader(machine: &Machine) -> &OutputReader {
+    let output = machine.process.as_ref().and_then(|process| process.output.as_ref());
+    &output.expect("the node has a server").reader
 }
 
 /// Runs a world that has begun.
 pub(crate) fn play(world: World) -> Outcome {
     let (seed, nodes) = (world.plan.seed, world.plan.nodes);
     let mut campaign = Campaign {
-        world,
         random: Prng::new(seed ^ 0x5354_524D),
         servers: (0..nodes).map(|_| None).collect(),
-        subscribers: Subscriber::all(seed, nodes),
+        subscribers: Subscriber::all(&world.plan),
+        feeds: MoldFeed::all(&world.plan),
         operator: Operator::default(),
         truth: GroundTruth::default(),
+        world,
     };
     let result = campaign.strike_all().and_then(|()| campaign.finish());
     let mut world = campaign.world;
@@ -146,11 +179,21 @@ impl Campaign {
         if !self.wait_until(AGREE_NS, |it| it.is_orderly() && it.world.all_agree())? {
             return Err(Violation::liveness(self.world.describe()));
         }
-        self.wait_until(FILL_NS, |it| it.world.machines.iter().all(checks::reports_complete))?;
+        self.wait_until(FILL_NS, |it| {
+            let machines = &it.world.machines;
+            machines.iter().all(checks::reports_complete)
+                && machines.iter().all(checks::is_readable)
+        })?;
         self.world.machines.iter().try_for_each(checks::history)?;
         self.subscribers.iter_mut().for_each(Subscriber::settle);
         let behind = |it: &Self| it.subscribers.iter().position(|one| !one.has_all(&it.world));
-        self.wait_until(AGREE_NS, |it| behind(it).is_none())?;
+        self.feeds.iter_mut().for_each(MoldFeed::settle);
+        let lagging = |it: &Self| it.feeds.iter().position(|feed| !feed.has_all(&it.world));
+        self.wait_until(AGREE_NS, |it| behind(it).or(lagging(it)).is_none())?;
+        if let Some(node) = lagging(self) {
+            let text = format!("the MoldUDP64 receiver of node {node} does not catch up");
+            return Err(Violation::liveness(text));
+        }
         if let Some(number) = behind(self) {
             return Err(Violation::liveness(format!("subscriber {number} does not catch up")));
         }
@@ -188,6 +231,9 @@ impl Campaign {
         let credential = self.operator.credential;
         for subscriber in &mut self.subscribers {
             subscriber.turn(&mut self.world, &self.servers, &self.truth, credential)?;
+        }
+        for feed in &mut self.feeds {
+            feed.turn(&mut self.world, &self.servers)?;
         }
         self.operate()
     }

@@ -40,7 +40,7 @@ pub(super) struct Server {
     pub(super) is_whole: bool,
     pub(super) changes: Sender<(ChangeRecord, Who)>,
     lag: Lag,
-    currency: Currency,
+    pub(super) currency: Currency,
     registry: Registry,
     last_change: Arc<AtomicU64>,
 }

@@ -17,7 +17,7 @@ fn grown() -> World {
     while world.now.0 < 2_000 * MS {
         world.play().unwrap();
     }
-    assert!((0..3).all(|node| world.written_segments(node).len() >= 3));
+    assert!((0..3).all(|node| written_segments(&world, node).len() >= 3));
     world
 }
 
@@ -29,7 +29,7 @@ fn reboot_with(damages: &[(usize, u64, Damage)]) -> Coverage {
         world.schedule(world.now.plus(MS), Event::Start(node));
     }
     for &(node, index, damage) in damages {
-        world.damage_segment(node, Position(index * SEGMENT_BYTES_MIN), damage);
+        damage_segment(&mut world, node, Position(index * SEGMENT_BYTES_MIN), damage);
     }
     let outcome = play_out(world);
     assert_eq!(outcome.violation, None);

@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 pub(crate) use self::handler::RotationHandler;
-use self::handler::removed;
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
 use crate::features::Feature;
@@ -26,7 +25,9 @@ use crate::host::machine::Part;
 use crate::world::World;
 use crate::world::keyed::first_keys;
 use crate::world::wire::SharedPort;
-use quorate_base::frame::levels::LEVEL_6;
+use quorate_assembly::key_exchange::{
+    holder_against_finish, removed, removed_holders, tracked_removals,
+};
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId, Sequence};
 use quorate_replica::clients::key_census::Census;
@@ -49,7 +50,7 @@ pub(crate) struct Rotations {
     /// The node that has been given an old key file, until it has replaced that.
     outdated: Option<usize>,
     /// Bit mask of the nodes whose removal was requested. A rotation need not wait for those.
-    pub(crate) leaving: u32,
+    leaving: u32,
 }
 
 fn draw_secret(random: &mut Prng) -> [u8; SECRET_BYTES] {
@@ -65,46 +66,50 @@ fn broken<T>(text: String) -> Result<T, Violation> {
     Err(Violation::new("key_rotation", text))
 }
 
-impl World {
-    fn key_file(&self, node: usize) -> Rc<Keyring> {
-        self.machines[node].port.borrow().keys()
+impl Rotations {
+    /// Records that the removal of `node` was requested.
+    pub(crate) const fn see_removal(&mut self, node: usize) {
+        self.leaving |= 1 << node;
     }
 
     /// Writes a node's key file and puts it into use. A step that a full disk prevents is repeated.
-    fn store_keys(&mut self, node: usize, keys: Option<Keyring>) -> Result<(), Violation> {
-        let Some(keys) = keys.filter(|_| !self.machines[node].is_failing()) else { return Ok(()) };
+    fn store_keys(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        keys: Option<Keyring>,
+    ) -> Result<(), Violation> {
+        let Some(keys) = keys.filter(|_| !world.machines[node].is_failing()) else { return Ok(()) };
         let keys = Keyring::parse(&keys.text(&KeyKind::ALL)).expect("a key file can be read");
-        self.trace.line(self.now, || format!("node {node}: its keys are {}", Progress::of(&keys)));
+        world
+            .trace
+            .line(world.now, || format!("node {node}: its keys are {}", Progress::of(&keys)));
         if let Some(own) = keys.rotation().filter(|it| it.phase == rotation::Phase::Finishing)
-            && !self.operator.keys.finished.contains(&own.group)
+            && !self.finished.contains(&own.group)
         {
             return broken(format!("node {node} finishes {own} by itself"));
         }
-        self.process(node).guard.set_keys(keys.clone());
-        self.machines[node].port.borrow_mut().key_file = Some(Rc::new(keys));
-        self.wake_soon(node, Part::Core);
-        self.wake_soon(node, Part::Control);
-        self.check_keys_are_accepted()
+        world.process(node).guard.set_keys(keys.clone());
+        world.machines[node].port.borrow_mut().key_file = Some(Rc::new(keys));
+        world.wake_soon(node, Part::Core);
+        world.wake_soon(node, Part::Control);
+        self.check_keys_are_accepted(world)
     }
 
-    fn client_ports(&self) -> impl Iterator<Item = &SharedPort> {
-        self.clients.iter().map(|it| &it.port).chain(self.readers.iter().map(|it| &it.port))
-    }
-
-    fn check_keys_are_accepted(&self) -> Result<(), Violation> {
-        let Rotations { leaving, outdated, .. } = self.operator.keys;
+    fn check_keys_are_accepted(&self, world: &World) -> Result<(), Violation> {
+        let Rotations { leaving, outdated, .. } = *self;
         let stays = |node: &usize| leaving >> node & 1 == 0 && outdated != Some(*node);
-        for node in (0..self.plan.nodes).filter(stays) {
-            let own = self.key_file(node);
-            for other in (0..self.plan.nodes).filter(stays) {
+        for node in (0..world.plan.nodes).filter(stays) {
+            let own = world.key_file(node);
+            for other in (0..world.plan.nodes).filter(stays) {
                 if !KeyKind::ALL
                     .iter()
-                    .all(|kind| accepts(&self.key_file(other), own.signer(*kind)))
+                    .all(|kind| accepts(&world.key_file(other), own.signer(*kind)))
                 {
                     return broken(format!("node {other} lacks a key that node {node} signs with"));
                 }
             }
-            for (client, port) in self.client_ports().enumerate() {
+            for (client, port) in client_ports(world).enumerate() {
                 let theirs = port.borrow().keys();
                 if !accepts(&own, theirs.signer(KeyKind::Client))
                     || !accepts(&theirs, own.signer(KeyKind::Client))
@@ -116,36 +121,23 @@ impl World {
         Ok(())
     }
 
-    /// Checks the key file of `leader` after a new host has got the id of one that is lost with the keys.
-    pub(super) fn check_holder_is_named(
-        &mut self,
-        leader: usize,
-        lost: NodeId,
-    ) -> Result<(), Violation> {
-        let removed = removed(&self.process(leader).controller);
-        let custody = self.key_file(leader).custody();
-        if self.plan.uses(Feature::KeyRotation) && !custody.holders(removed).contains(lost) {
-            return broken(format!("node {leader} forgets that node {} has the keys", lost.0));
-        }
-        Ok(())
-    }
-
     /// Checks a census that the core of `node` was asked for after it had applied `since`.
     fn check_census(
         &mut self,
+        world: &mut World,
         node: usize,
         census: &Census,
         since: Sequence,
     ) -> Result<(), Violation> {
-        self.coverage.hit("key-census", 1);
-        let sessions = self.process(node).core.state().sessions();
+        world.coverage.hit("key-census", 1);
+        let sessions = world.process(node).core.state().sessions();
         let older = sessions.iter().filter(|session| session.id.0 <= since.0).count();
         // A gateway counts once for all sessions that it carries.
-        let has_gateway = (0..self.plan.clients).any(|client| self.plan.has_gateway(client));
+        let has_gateway = (0..world.plan.clients).any(|client| world.plan.has_gateway(client));
         let older = if has_gateway { older.min(1) } else { older };
         // An abort returns to a key that the clients have.
-        let is_new = !self.operator.keys.delivered.contains(&census.key)
-            && !self.key_file(node).custody().is_abort;
+        let is_new =
+            !self.delivered.contains(&census.key) && !world.key_file(node).custody().is_abort;
         if is_new && census.found + census.unconnected < older {
             return broken(format!(
                 "{older} sessions lack the key, and node {node} has {census:?}"
@@ -154,67 +146,53 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn rotate_keys(&mut self, node: usize) -> Result<(), Violation> {
-        if !self.plan.uses(Feature::KeyRotation) {
+    pub(super) fn rotate_keys(&mut self, world: &mut World, node: usize) -> Result<(), Violation> {
+        if !world.plan.uses(Feature::KeyRotation) {
             return Ok(());
         }
-        self.drive_rotation(node)?;
-        if self.now < self.operator.keys.step_at || !self.is_open_leader(node) {
+        self.drive_rotation(world, node)?;
+        if world.now < self.step_at || !world.is_open_leader(node) {
             return Ok(());
         }
-        let operator = &mut self.operator;
-        let is_chaos = self.phase == Phase::Chaos;
-        operator.keys.step_at =
-            if is_chaos { operator.next_turn(self.now, &self.plan, STEPS) } else { self.now };
-        let Some(members) = self.survey(node) else { return Ok(()) };
-        self.operator.keys.outdated = None;
-        match self.key_file(node).rotation() {
-            None if is_chaos => self.begin_rotation(&members),
-            Some(own) if own.phase == rotation::Phase::Waiting => self.conclude_rotation(node, own),
+
+        let is_chaos = world.phase == Phase::Chaos;
+        self.step_at = if is_chaos {
+            world.operator.next_turn(world.now, &world.plan, STEPS)
+        } else {
+            world.now
+        };
+        let Some(members) = survey(world, node) else { return Ok(()) };
+        self.outdated = None;
+        match world.key_file(node).rotation() {
+            None if is_chaos => self.begin_rotation(world, &members),
+            Some(own) if own.phase == rotation::Phase::Waiting => {
+                self.conclude_rotation(world, node, own)
+            }
             _ => Ok(()),
         }
     }
 
-    /// The members, if all of them run and report the same keys and removals as `leader`.
-    fn survey(&self, leader: usize) -> Option<Vec<usize>> {
-        let report = |node: usize| {
-            let controller = &self.machines[node].process.as_ref()?.controller;
-            let report = (Progress::of(&self.key_file(node)), removed(controller));
-            (controller.levels().in_use() >= LEVEL_6).then_some(report)
-        };
-        let own = report(leader)?;
-        let list = self.machines[leader].process.as_ref()?.controller.members().list();
-        let members: Vec<_> = list.members().map(|it| usize::from(it.node().0)).collect();
-        members.iter().all(|node| report(*node) == Some(own)).then_some(members)
-    }
-
-    fn draw_secrets(&mut self, with_identity: bool) -> Secrets {
-        let random = &mut self.operator.random;
-        let [group, client, identity] = [(); 3].map(|()| draw_secret(random));
-        Secrets { group, client, identity: with_identity.then_some(identity) }
-    }
-
-    fn begin_rotation(&mut self, members: &[usize]) -> Result<(), Violation> {
-        let random = &mut self.operator.random;
+    fn begin_rotation(&mut self, world: &mut World, members: &[usize]) -> Result<(), Violation> {
+        let random = &mut world.operator.random;
         let [first, second] =
             [(); 2].map(|()| members[random.below(members.len() as u64) as usize]);
         let draw = random.below(6);
         // The node must reach a member with the current keys, even if only a majority is connected.
-        let has_peer = self.voters().count() > 2 && !self.plan.members_change;
-        if draw == 0 && self.operator.keys.begun > 0 && has_peer {
-            self.trace.line(self.now, || format!("node {first}: gets its first key file back"));
-            self.operator.keys.outdated = Some(first);
-            return self.store_keys(first, Some((*first_keys()).clone()));
+        let has_peer = world.voters().count() > 2 && !world.plan.members_change;
+        if draw == 0 && self.begun > 0 && has_peer {
+            world.trace.line(world.now, || format!("node {first}: gets its first key file back"));
+            self.outdated = Some(first);
+            return self.store_keys(world, first, Some((*first_keys()).clone()));
         }
-        if self.operator.keys.begun >= ROTATIONS_MAX {
+        if self.begun >= ROTATIONS_MAX {
             return Ok(());
         }
-        self.operator.keys.begun += 1;
+        self.begun += 1;
         for node in if draw < 3 { vec![first, second] } else { vec![first] } {
-            let secrets = self.draw_secrets(draw.is_multiple_of(2));
-            let removed = removed(&self.process(node).controller);
-            match rotation::begin(&self.key_file(node), &secrets, removed) {
-                Ok(keys) => self.store_keys(node, keys)?,
+            let secrets = draw_secrets(world, draw.is_multiple_of(2));
+            let removed = removed(&world.process(node).controller);
+            match rotation::begin(&world.key_file(node), &secrets, removed) {
+                Ok(keys) => self.store_keys(world, node, keys)?,
                 Err(obstacle) => return broken(format!("node {node} does not begin: {obstacle}")),
             }
         }
@@ -222,77 +200,127 @@ impl World {
     }
 
     /// Takes the next step of a rotation in which every member waits for the operator.
-    fn conclude_rotation(&mut self, node: usize, own: rotation::Rotation) -> Result<(), Violation> {
-        let keys = self.key_file(node);
-        let removed = removed(&self.process(node).controller);
-        let holders = keys.custody().holders(removed);
-        let is_abort = keys.custody().is_abort;
+    fn conclude_rotation(
+        &mut self,
+        world: &mut World,
+        node: usize,
+        own: rotation::Rotation,
+    ) -> Result<(), Violation> {
+        let keys = world.key_file(node);
+        let controller = &world.process(node).controller;
+        let removed = removed(controller);
+        let holders = removed_holders(controller, &keys);
+        let is_exposed = holder_against_finish(controller, &keys).is_some();
         let holds = |id: &u16| {
-            accepts(&self.key_file(usize::from(*id)), keys.find(KeyKind::Client, own.client))
+            accepts(&world.key_file(usize::from(*id)), keys.find(KeyKind::Client, own.client))
         };
         if let Some(id) = removed.without(holders).ids().into_iter().find(holds) {
             return broken(format!(
                 "the removed node {id} has the new keys, unknown to node {node}"
             ));
         }
-        let is_exposed = !holders.is_empty() && !is_abort;
-        let may_hesitate = self.phase == Phase::Chaos && self.operator.keys.begun < ROTATIONS_MAX;
-        let draw = if may_hesitate { self.operator.random.below(12) } else { u64::MAX };
+
+        let may_hesitate = world.phase == Phase::Chaos && self.begun < ROTATIONS_MAX;
+        let draw = if may_hesitate { world.operator.random.below(12) } else { u64::MAX };
         if is_exposed || draw < 2 {
-            self.operator.keys.begun += 1;
-            let secrets = self.draw_secrets(own.identity.is_some());
+            self.begun += 1;
+            let secrets = draw_secrets(world, own.identity.is_some());
             // A key file without room for more keys can still abort.
             let again = rotation::again(&keys, own.group.into(), &secrets, removed);
             if let Some(keys) = again.ok().filter(|_| draw != 0) {
-                self.coverage.hit("rotation-restarted", 1);
-                return self.store_keys(node, keys);
+                world.coverage.hit("rotation-restarted", 1);
+                return self.store_keys(world, node, keys);
             }
-            self.coverage.hit("rotation-aborted", 1);
+            world.coverage.hit("rotation-aborted", 1);
             return match rotation::abort(&keys, own.group.into(), secrets.group) {
-                Ok(keys) => self.store_keys(node, keys),
+                Ok(keys) => self.store_keys(world, node, keys),
                 Err(obstacle) => broken(format!("node {node} does not abort: {obstacle}")),
             };
         }
-        if self.deliver_client_keys(&keys) {
-            return self.check_keys_are_accepted();
+        if self.deliver_client_keys(world, &keys) {
+            return self.check_keys_are_accepted(world);
         }
-        self.coverage.hit("rotation-finished", 1);
-        self.operator.keys.finished.insert(own.group);
+        world.coverage.hit("rotation-finished", 1);
+        self.finished.insert(own.group);
         match rotation::finish(&keys, own.client.into()) {
-            Ok(keys) => self.store_keys(node, keys),
+            Ok(keys) => self.store_keys(world, node, keys),
             Err(obstacle) => broken(format!("node {node} does not finish: {obstacle}")),
         }
     }
 
     /// Gives the new key file to some of the clients that lack it. Returns false if all have it.
-    fn deliver_client_keys(&mut self, keys: &Keyring) -> bool {
+    fn deliver_client_keys(&mut self, world: &mut World, keys: &Keyring) -> bool {
         let text = keys.client_text();
         let file = Rc::new(Keyring::parse(&text).expect("a key file can be read"));
         let signer = |keys: &Keyring| keys.signer(KeyKind::Client).map(|key| key.id);
-        let ports = self.client_ports().cloned();
+        let ports = client_ports(world).cloned();
         let lacking: Vec<_> =
             ports.filter(|it| signer(&it.borrow().keys()) != signer(&file)).collect();
-        self.operator.keys.delivered.extend(signer(&file));
+        self.delivered.extend(signer(&file));
         for port in lacking.iter().take(lacking.len().div_ceil(2)) {
             port.borrow_mut().key_file = Some(Rc::clone(&file));
         }
         !lacking.is_empty()
     }
+}
 
-    pub(super) fn await_rotation(&mut self, waited_ns: u64) -> Result<bool, Violation> {
-        if !self.plan.uses(Feature::KeyRotation) {
-            return Ok(true);
-        }
-        let files = (0..self.plan.nodes).filter(|it| self.belongs(*it)).map(|it| self.key_file(it));
-        let files: Vec<_> = files.collect();
-        let is_done = |keys: &Rc<Keyring>| {
-            let is_same = |kind| keys.of(kind).count() == 1 && accepts(keys, files[0].signer(kind));
-            keys.rotation().is_none() && KeyKind::ALL.into_iter().all(is_same)
-        };
-        if files.iter().all(is_done) {
-            return Ok(true);
-        }
-        let states: Vec<_> = files.iter().map(|keys| Progress::of(keys).to_string()).collect();
-        self.keep_waiting(waited_ns > AGREE_NS, "key_rotation", &format!("the keys are {states:?}"))
+fn client_ports(world: &World) -> impl Iterator<Item = &SharedPort> {
+    world.clients.iter().map(|it| &it.port).chain(world.readers.iter().map(|it| &it.port))
+}
+
+/// Checks the key file of `leader` after a new host has got the id of one that is lost with the keys.
+pub(super) fn check_holder_is_named(
+    world: &mut World,
+    leader: usize,
+    lost: NodeId,
+) -> Result<(), Violation> {
+    let controller = &world.process(leader).controller;
+    // Below the level at which key files keep track of them, nothing is promised.
+    let Some(removed) = tracked_removals(controller) else { return Ok(()) };
+    let custody = world.key_file(leader).custody();
+    if world.plan.uses(Feature::KeyRotation) && !custody.holders(removed).contains(lost) {
+        return broken(format!("node {leader} forgets that node {} has the keys", lost.0));
+    }
+    Ok(())
+}
+
+/// The members, if all of them run and report the same keys and removals as `leader`.
+fn survey(world: &World, leader: usize) -> Option<Vec<usize>> {
+    let report = |node: usize| {
+        let controller = &world.machines[node].process.as_ref()?.controller;
+        Some((Progress::of(&world.key_file(node)), tracked_removals(controller)?))
+    };
+    let own = report(leader)?;
+    let list = world.machines[leader].process.as_ref()?.controller.members().list();
+    let members: Vec<_> = list.members().map(|it| usize::from(it.node().0)).collect();
+    members.iter().all(|node| report(*node) == Some(own)).then_some(members)
+}
+
+fn draw_secrets(world: &mut World, with_identity: bool) -> Secrets {
+    let random = &mut world.operator.random;
+    let [group, client, identity] = [(); 3].map(|()| draw_secret(random));
+    Secrets { group, client, identity: with_identity.then_some(identity) }
+}
+
+pub(super) fn await_rotation(world: &mut World, waited_ns: u64) -> Result<bool, Violation> {
+    if !world.plan.uses(Feature::KeyRotation) {
+        return Ok(true);
+    }
+    let files = (0..world.plan.nodes).filter(|it| world.belongs(*it)).map(|it| world.key_file(it));
+    let files: Vec<_> = files.collect();
+    let is_done = |keys: &Rc<Keyring>| {
+        let is_same = |kind| keys.of(kind).count() == 1 && accepts(keys, files[0].signer(kind));
+        keys.rotation().is_none() && KeyKind::ALL.into_iter().all(is_same)
+    };
+    if files.iter().all(is_done) {
+        return Ok(true);
+    }
+    let states: Vec<_> = files.iter().map(|keys| Progress::of(keys).to_string()).collect();
+    world.keep_waiting(waited_ns > AGREE_NS, "key_rotation", &format!("the keys are {states:?}"))
+}
+
+impl World {
+    fn key_file(&self, node: usize) -> Rc<Keyring> {
+        self.machines[node].port.borrow().keys()
     }
 }

@@ -7,6 +7,7 @@ use crate::faults::identities::{FIRST_CREDENTIAL, first_credential};
 use crate::faults::nemesis::Phase;
 use crate::world::World;
 use crate::world::coverage::Coverage;
+use crate::world::plan::Plan;
 use quorate_base::frame::run::Unpacker;
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::prng::Prng;
@@ -22,7 +23,7 @@ const NEVER: Nanos = Nanos(3600 * Nanos::SECOND);
 pub type Frame = (FrameHeader, Vec<u8>);
 
 pub struct Cluster {
-    world: World,
+    pub(crate) world: World,
     random: Prng,
     /// The last entry that [`Cluster::next_entry`] has returned, and its end.
     read: (Sequence, Position),
@@ -41,15 +42,21 @@ pub struct Cluster {
 impl Cluster {
     #[must_use]
     pub fn new(seed: u64, guest: &Guest) -> Self {
-        let mut world = World::new(&guest.clone().plan(seed), false);
-        for (client, identity) in world.clients.iter_mut().zip(&guest.clients) {
+        Self::of(&guest.clone().plan(seed), false)
+    }
+
+    /// Begins the run of a guest's plan. With `text`, it records a readable trace.
+    pub(crate) fn of(plan: &Plan, text: bool) -> Self {
+        let mut world = World::new(plan, text);
+        let identities = plan.guest.iter().flat_map(|guest| &guest.clients);
+        for (client, identity) in world.clients.iter_mut().zip(identities) {
             client.requests = Some(Requests::default());
             if identity.is_some() {
                 client.asleep_until = NEVER;
             }
         }
         world.begin();
-        let mut random = Prng::new(seed ^ 0x4755_4553);
+        let mut random = Prng::new(plan.seed ^ 0x4755_4553);
         let mut after = |start| Nanos(start + random.below(CHAOS_NS / 3));
         Self {
             session_ends: vec![(after(CHAOS_NS / 2), true), (after(CHAOS_NS / 6), false)],
@@ -61,6 +68,12 @@ impl Cluster {
             issue_at: Nanos(0),
             goal: None,
         }
+    }
+
+    /// Lets no client end its session, so that a script can decide that.
+    #[cfg(feature = "command")]
+    pub(crate) fn spare_sessions(&mut self) {
+        self.session_ends.clear();
     }
 
     /// The limits of the state, which are the same for every seed.

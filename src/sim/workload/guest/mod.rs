@@ -69,7 +69,7 @@ impl Guest {
     }
 
     /// The timing of a short run, with frequent snapshots and the shortest session timeout.
-    fn plan(self, seed: u64) -> Plan {
+    pub(crate) fn plan(self, seed: u64) -> Plan {
         let clients = self.clients.len();
         let nodes = Plan::without_features(seed).pick("nodes", &[3, 3, 3, 3, 5]);
         let mut overrides = Overrides::with(&[Feature::Short, Feature::Effects]).nodes(nodes);

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use quorate::Client;
 use quorate::client::{
-    ClientConfig, ClientError, PolledClient, SharedGateway, StopCause, Takeover, Untyped,
+    ClientConfig, ClientError, PolledClient, Refusal, SharedGateway, StopCause, Takeover, Untyped,
 };
+use quorate::types::ClientSequence;
 
 use super::{Node, PATIENCE, wait_until};
 
@@ -120,5 +121,52 @@ fn end_of_a_session_succeeds_only_if_the_cluster_has_applied_it() {
         assert!(matches!(ended, Err(ClientError::Stopped(StopCause::Replaced))), "{ended:?}");
         last.end_session().wait().unwrap();
         assert_eq!(open(&node.direct(), name, through_gateway).1, Takeover::default());
+    }
+}
+
+/// A client that repeats the named session's command `number`, and leaves the session open.
+fn resume_at(config: &ClientConfig, gateway: &SharedGateway, name: &str, number: u64) -> Client {
+    let (holder, _): (Client, _) = gateway.open_session(config.clone(), name).wait().unwrap();
+    let mut resumed = config.clone();
+    resumed.resume = Some(holder.ticket_at(ClientSequence(number)).wait().unwrap());
+    resumed.keep_session = true;
+    drop(holder);
+    gateway.connect(resumed).wait().unwrap()
+}
+
+#[test]
+fn named_session_resumes_at_a_number_and_outlives_the_resumed_client() {
+    let node = Node::start();
+    let config = node.direct();
+    let gateway = SharedGateway::new(&config).unwrap();
+    let (first, _) = open(&config, "web", false);
+    first.execute(b"one").wait().unwrap();
+    for number in [0, 3] {
+        let refused = first.ticket_at(ClientSequence(number)).wait();
+        assert!(matches!(refused, Err(ClientError::NotSent(_))), "{refused:?}");
+    }
+    drop(first);
+
+    let other = resume_at(&config, &gateway, "web", 1).execute(b"other").wait();
+    assert!(matches!(other, Err(ClientError::NumberReused)), "{other:?}");
+    assert_eq!(resume_at(&config, &gateway, "web", 1).execute(b"one").wait().unwrap(), b"one");
+
+    // The gateway's thread handles the drop before this request, and would have ended the name.
+    let _other: Client = gateway.connect(config.clone()).wait().unwrap();
+    assert_eq!(open(&config, "web", false).1.last_applied.0, 1);
+}
+
+#[test]
+fn command_beyond_the_size_limit_has_a_refusal() {
+    let node = Node::start();
+    for (name, through_gateway) in [("gateway-1", false), ("gateway-2", true)] {
+        let (client, _) = open(&node.direct(), name, through_gateway);
+        let mut pending = client.execute(&vec![0; 2 << 20]);
+        assert!(matches!(pending.wait_for(PATIENCE), Some(Err(ClientError::NotSent(_)))));
+        let refusal = pending.refusal();
+        assert!(
+            matches!(refusal, Some(Refusal::TooLong { bytes, .. }) if bytes == 2 << 20),
+            "{refusal:?}"
+        );
     }
 }

@@ -1,6 +1,6 @@
 //! Who may subscribe, and how others are refused.
 
-use std::io::Read;
+use std::io::{Read, Write};
 
 use quorate::client::ClientConfig;
 use quorate::service::Sequencer;
@@ -45,6 +45,18 @@ fn bad_connections_are_refused_with_a_reason() {
     assert!(answers[0].contains("too many connections"), "{}", answers[0]);
     assert!(answers[199].contains("no login request within 2000 ms"), "{}", answers[199]);
     feed.group.wait_for_event(0, "Q-1330");
+}
+
+#[test]
+fn slow_subscriber_outlasts_the_idle_connections_of_another_address() {
+    let feed = Feed::start(1, &["output.subscribers_max=1", "output.login_timeout_ms=60000"]);
+    let idle = |count| (0..count).map(|_| feed.connect(0, b"")).collect::<Vec<_>>();
+    let earlier = idle(100);
+    let mut slow = crate::group::connect_from_elsewhere(earlier[0].peer_addr().unwrap());
+    let mut later = idle(130);
+    assert!(rest(later.remove(0)).contains("too many connections"));
+    slow.write_all(&login("-", "", "commands", 1)).unwrap();
+    assert!(rest(slow).contains("wrong user or password"), "its login is answered");
 }
 
 #[test]

@@ -141,7 +141,7 @@ impl CommandArgs {
             Commands::from(counter.encode(syntax, path, &text)?)
         };
         if commands.count() == 0 {
-            return Err(Failure::usage("contains no command").at(path));
+            return Err(no_command(path));
         }
         Ok(commands)
     }
@@ -257,6 +257,22 @@ impl Counter<'_> {
         }
         Ok((0..copies).cycle().map_while(|copy| all[copy].next()).collect())
     }
+}
+
+/// Fails if `drive` would refuse this `--input`. Without `syntax`, only the service can judge the lines.
+pub fn check_input(path: &Path, syntax: Option<Syntax>) -> Result<(), Failure> {
+    let text = read_text(path).map_err(|why| Failure::usage(why).at(path))?;
+    let is_empty = match syntax {
+        Some(syntax) => {
+            syntax.encode(path, &Numbers::new(1, &text, 0, 1).fill(&text, 1))?.is_empty()
+        }
+        None => text.trim_ascii().is_empty(),
+    };
+    if is_empty { Err(no_command(path)) } else { Ok(()) }
+}
+
+fn no_command(path: &Path) -> Failure {
+    Failure::usage("contains no command").at(path)
 }
 
 pub(super) fn memory(command: &[u8]) -> usize {

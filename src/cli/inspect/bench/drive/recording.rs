@@ -42,12 +42,12 @@ pub(super) struct Recording {
 }
 
 impl Recording {
-    /// Reads the commands that are due within `length`, for `cluster`.
+    /// Reads the commands that are due within `length`, for `cluster` or else for a new one.
     pub(super) fn read(
         path: &Path,
         args: &DriveArgs,
         length: Option<Duration>,
-        cluster: &Cluster,
+        cluster: Option<&Cluster>,
     ) -> Result<Self, Failure> {
         let stretch = &args.stretch;
         let mut source = Source::at(path);
@@ -58,8 +58,9 @@ impl Recording {
         let committed = source.open()?.limit();
         source.uncommitted = is_archive(path);
         let mut reader = source.open()?;
-        let target = cluster.config.group;
-        if descends_from(path, reader.group(), target) {
+        if let Some(target) = cluster.map(|it| it.config.group)
+            && descends_from(path, reader.group(), target)
+        {
             let why = format!(
                 "this log is from cluster {:016x} or a drill of it, so that cluster would apply commands a second time",
                 target.0
@@ -69,7 +70,8 @@ impl Recording {
                 .hint("replay it to a test cluster, or to a copy from `drill start`"));
         }
         let mut starts = source.open()?;
-        let shared = last_shared(&mut starts, &cluster.directory, target);
+        let shared =
+            cluster.and_then(|it| last_shared(&mut starts, &it.directory, it.config.group));
         let senders = Senders::new([path], None);
         let mut ignored = reader.ignored_commands();
         let late_start = LateStart::of(&reader)

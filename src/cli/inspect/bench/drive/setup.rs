@@ -163,34 +163,31 @@ fn gateway(
     Ok(generator)
 }
 
-/// The identities that `drive --replay LOG --sequence RANGE --client CLIENT` needs credentials for.
-pub fn replayed_identities(
-    log: &Path,
-    range: Option<&str>,
-    client: &Path,
-) -> Result<Vec<String>, Failure> {
-    let words = ["drive".as_ref(), "--replay".as_ref(), log.as_os_str(), "--client".as_ref()];
-    let words = words.into_iter().chain([client.as_os_str()]).map(OsString::from);
-    let words = words.chain(range.map(|range| format!("--sequence={range}").into()));
+/// The identities that `drive --replay LOG --sequence RANGE` needs credentials for, in a new cluster.
+pub fn replayed_identities(log: &Path, range: Option<&str>) -> Result<Vec<String>, Failure> {
+    let words = ["drive".as_ref(), "--replay".as_ref(), log.as_os_str()].map(OsString::from);
+    let words = words.into_iter().chain(range.map(|range| format!("--sequence={range}").into()));
     // The recorded pace would limit the log to a day.
     let words = words.chain(["--speed=1000000x".into()]);
-    let matches = DriveArgs::augment_args(clap::Command::new("drive")).try_get_matches_from(words);
+    let command = DriveArgs::augment_args(clap::Command::new("drive"));
+    let matches = command.mut_group("target", |it| it.required(false)).try_get_matches_from(words);
     let args = matches.and_then(|matches| DriveArgs::from_arg_matches(&matches));
     let args = args.map_err(Failure::usage)?;
-    let cluster = Cluster::of(&args)?.expect("the arguments name a client file");
-    Ok(read_recording(&args, log, None, &cluster)?.identities.into_iter().flatten().collect())
+    Ok(read_recording(&args, log, None, None)?.identities.into_iter().flatten().collect())
 }
 
 fn read_recording(
     args: &DriveArgs,
     path: &Path,
     length: Option<Duration>,
-    cluster: &Cluster,
+    cluster: Option<&Cluster>,
 ) -> Result<Recording, Failure> {
     // A thread that reads a running node's log lowers its priority for good, which the generator must not.
     let read = || Recording::read(path, args, length, cluster);
     let read = std::thread::scope(|scope| scope.spawn(read).join());
-    read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    let recording = read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+    within("the number of identities", recording.identities.len() as u64, 1, SESSIONS_MAX)?;
+    Ok(recording)
 }
 
 fn replay(
@@ -204,8 +201,7 @@ fn replay(
     let length =
         args.seconds.map(seconds).transpose()?.map(|it| it + Duration::from_nanos(warm_up_ns));
     let Recording { commands, batches, timetable, identities, late_start } =
-        read_recording(args, path, length, cluster)?;
-    within("the number of identities", identities.len() as u64, 1, SESSIONS_MAX)?;
+        read_recording(args, path, length, Some(cluster))?;
     let names: Vec<_> = identities.iter().flatten().map(String::as_str).collect();
     if !names.is_empty() && args.credentials.is_none() && args.credential.is_none() {
         return Err(Failure::usage(format!(

@@ -29,6 +29,7 @@ use serde_json::Value;
 
 use self::survey::{Driver, Pending, Survey, refused};
 use super::cert::DAYS;
+use crate::destination::check_writable;
 use crate::failure::{Failure, Outcome, print_line};
 
 const NO_ROTATION: &str = "no key rotation is in progress";
@@ -424,7 +425,8 @@ fn update_operator_file(driver: &Driver<'_>) -> Result<(), Failure> {
 
 fn create_directory(path: &Path) -> Result<(), Failure> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| Failure::file(path, error))
+    // The files are written only after the members have changed their keys.
+    made.and_then(|()| check_writable(path)).map_err(|error| Failure::file(path, error))
 }
 
 fn write_client_files(driver: &Driver<'_>, to: &Path) -> Result<(), Failure> {

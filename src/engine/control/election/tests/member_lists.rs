@@ -21,6 +21,18 @@ fn candidate_is_answered_by_a_needed_voter_that_does_not_list_it() {
     assert!(rig.until(3000, |rig| rig.leader() == Some(1)).is_some(), "{:?}", rig.leaders);
 }
 
+/// The leader has lost the entry that takes the other voter's vote, and that voter has kept it.
+#[test]
+fn node_copies_the_newer_log_of_a_voter_that_its_own_list_keeps_from_leading() {
+    let mut nodes = [0, 1].map(|node| member(node, &[1, 1], 3));
+    nodes[1].members[1].voter = false;
+    let mut rig = Rig::new(nodes);
+    rig.nodes[0].recency = recency(3, 96);
+    rig.nodes[1].recency = recency(3, 128);
+    assert!(rig.until(20_000, |rig| rig.leader() == Some(0)).is_some(), "{:?}", rig.leaders);
+    assert_eq!(rig.nodes[0].pulls, [NodeId(1)]);
+}
+
 #[test]
 fn canvass_of_an_unlisted_node_is_answered() {
     let mut rig = Rig::lived(&[1; 3]);

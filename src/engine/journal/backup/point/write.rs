@@ -5,7 +5,7 @@ use std::io;
 use zerocopy::IntoBytes;
 
 use super::{Contents, Plan};
-use crate::backup::restore::{Work, checksum_of, conclude, prepare};
+use crate::backup::restore::{Work, checksum_of, prepare};
 use crate::backup::{BackupError, Manifest, Pace, Restored, failed};
 use crate::output::copy::back_up_keeping;
 use crate::output::{Mark, OUTPUT_FOLDER};
@@ -37,7 +37,7 @@ impl<D: Disk> Plan<'_, D> {
         pace: &mut Pace<'_>,
     ) -> Result<Restored, BackupError> {
         let Contents { kept, unchanged_to, .. } = self.contents;
-        prepare(to)?;
+        let unfinished = prepare(to)?;
         let manifest = Manifest { end: self.contents.end, ..self.backup.clone() };
         let group = self.restoring.group;
         let mut work = Work { from: &self.log, to, manifest: &manifest, group, pace };
@@ -72,7 +72,7 @@ impl<D: Disk> Plan<'_, D> {
             }
         }
         self.describe(to).map_err(failed("writing", "the description of the log"))?;
-        conclude(to, tail.end.position)?;
+        unfinished.conclude(tail.end.position)?;
         Ok(Restored { manifest: self.backup.clone(), end: tail.end })
     }
 

@@ -70,3 +70,45 @@ fn file_deleted_during_its_repair_is_not_recreated() {
     assert!(all_turns && file.is_some(), "{said:?}");
     assert!(said.iter().any(|report| matches!(report, RepairReport::Swapped { .. })), "{said:?}");
 }
+
+#[test]
+fn repair_that_does_not_fit_leaves_nothing_and_succeeds_with_room() {
+    let mut rig = Rig::started();
+    rig.fill_to(3 * SEGMENT + 1000);
+    rig.sync_all();
+    let tail = rig.tail().position.0;
+    rig.node().shared.commit.store(tail, core::sync::atomic::Ordering::Release);
+    let whole = rig.disk.bytes(&segment_name(BASE)).unwrap();
+    rig.disk.rot(&segment_name(BASE), 9000, |bytes| bytes[0] ^= 1);
+    let settings = ScrubSettings { group: GROUP, segment_bytes: SEGMENT, interval_ns: 1_000_000 };
+    let reserve = LogReserve::new(SEGMENT, SEGMENT);
+    let worker = RepairWorker::new(rig.disk.clone(), rig.node().shared.clone(), settings, Nanos(0));
+    let mut worker = worker.reserving(reserve);
+    let mut repair = || {
+        worker.obey(RepairCommand::Examine(BASE));
+        for _ in 0..10 * STEPS {
+            worker.step(Nanos(5));
+            match worker.poll_report() {
+                Some(RepairReport::Needs { base, from, to }) => {
+                    let bytes = whole[4096 + from.0 as usize..4096 + to.0 as usize].into();
+                    worker.obey(RepairCommand::Patch { base, node: NodeId(2), from, bytes });
+                }
+                Some(RepairReport::Whole(base)) => worker.obey(RepairCommand::Swap(base)),
+                Some(RepairReport::Failed { why, .. }) => return Err(why),
+                Some(RepairReport::Swapped { .. }) => return Ok(()),
+                _ => {}
+            }
+        }
+        panic!("the repair does not end");
+    };
+    let used = rig.disk.used_bytes();
+    // The first has room for the copy of the corrupt file, and not for its replacement.
+    for free in [SEGMENT + 9000, reserve.bytes() + 9000] {
+        rig.disk.set_volume(free);
+        let why = repair().unwrap_err();
+        assert!(why.contains(&format!("{free} are free")), "{why}");
+        assert_eq!(rig.disk.used_bytes(), used);
+    }
+    rig.disk.set_volume(reserve.bytes() + SEGMENT + 9000);
+    repair().unwrap();
+}

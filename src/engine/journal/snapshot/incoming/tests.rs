@@ -298,3 +298,71 @@ fn snapshot_that_is_deleted_during_its_transfer_still_arrives() {
     let piece = outgoing.read(&theirs.disk, Nanos(0), position, 0, PIECE).unwrap();
     assert_eq!(piece.position, places[0].position);
 }
+
+/// A receiver that leaves the log one segment, and the first pieces of a transfer to it.
+fn begun(from: &MemoryDisk, to: &MemoryDisk) -> Incoming<<MemoryDisk as Disk>::File> {
+    let mut incoming = Incoming::new(SETTINGS).reserving(LogReserve::new(SEGMENT, 0));
+    let piece = read_piece(from, &SETTINGS, Position(u64::MAX), 0, 2 * PIECE).unwrap();
+    incoming.take(to, &piece).unwrap();
+    incoming
+}
+
+fn has_part(disk: &MemoryDisk) -> bool {
+    disk.list().unwrap().iter().any(|name| is_incoming_part(name))
+}
+
+#[test]
+fn transfer_that_does_not_fit_leaves_nothing_and_succeeds_with_room() {
+    let (theirs, places) = source();
+    let rig = started();
+    let reserve = LogReserve::new(SEGMENT, 0);
+    let mut incoming = Incoming::new(SETTINGS).reserving(reserve);
+    let mut fetch = || {
+        let mut from = 0;
+        loop {
+            let piece =
+                read_piece(&theirs.disk, &SETTINGS, places[1].position, from, PIECE).unwrap();
+            match incoming.take(&rig.disk, &piece)? {
+                Taken::Part { end, .. } => from = end,
+                done => return io::Result::Ok(done),
+            }
+        }
+    };
+    let used = rig.disk.used_bytes();
+    rig.disk.set_volume(200_000);
+    let no_room = crate::space::NoRoom::of(&fetch().unwrap_err()).unwrap();
+    assert_eq!((rig.disk.used_bytes(), no_room.free_bytes), (used, 200_000));
+    assert!(rig.disk.take_least_space().unwrap() >= reserve.bytes());
+    let changes = rig.disk.changes();
+    assert!(fetch().is_err());
+    assert_eq!(rig.disk.changes(), changes);
+    // It replaces the log, so it needs no space beside its own.
+    rig.disk.set_volume(no_room.needed_bytes);
+    assert_eq!(fetch().unwrap(), Taken::Whole(places[1].position));
+}
+
+#[test]
+fn stopped_transfer_is_kept_only_while_the_log_has_room() {
+    let (theirs, _) = source();
+    let second = Nanos::SECOND;
+    // The free space, the time without a piece, the growth of the log, and whether the part stays.
+    for (free, idle_ns, growth, stays) in [
+        (2 * SEGMENT, 100 * second, 64, true),
+        (SEGMENT, 5 * second, 0, true),
+        (SEGMENT, second, 64, false),
+        (SEGMENT, STOPPED_NS, 0, false),
+    ] {
+        let rig = started();
+        let mut incoming = begun(&theirs.disk, &rig.disk);
+        rig.disk.set_volume(free);
+        incoming.review(&rig.disk, Nanos(0), Position(0)).unwrap();
+        incoming.review(&rig.disk, Nanos(idle_ns), Position(growth)).unwrap();
+        assert_eq!(has_part(&rig.disk), stays, "{free} {idle_ns} {growth}");
+    }
+    let rig = started();
+    drop(begun(&theirs.disk, &rig.disk));
+    rig.disk.set_volume(SEGMENT);
+    let mut restarted = Incoming::new(SETTINGS).reserving(LogReserve::new(SEGMENT, 0));
+    restarted.review(&rig.disk, Nanos(0), Position(0)).unwrap();
+    assert!(!has_part(&rig.disk));
+}

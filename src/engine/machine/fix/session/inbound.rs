@@ -114,7 +114,9 @@ impl<A: Application> Turn<'_, '_, A> {
         self.consume(number);
         let is_dialled = self.is_dialled();
         if is_dialled {
-            self.follow_cancels(message);
+            if self.follow_cancels(message) {
+                return;
+            }
             // Even an invalid reject shows that an order has failed.
             if matches!(message.kind(), "3" | "j") {
                 return self.take_reject(message);

@@ -7,12 +7,12 @@ use core::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use super::chains::Chains;
 use super::dial::Grant;
-use super::kill::OpenCancel;
+use super::frozen::{Chains, OpenCancel};
 use super::line::{Line, Revised};
 use super::queue::{Place, Queued};
 use super::reconcile::Loss;
+use super::register::Register;
 use super::retry::Setbacks;
 use super::sweep::Sweep;
 use super::unconfirmed::Bytes;
@@ -104,6 +104,8 @@ crate::state! {
         /// This and the next are empty below feature level 9.
         pub(super) revised: Map<IdentityName, Revised>,
         pub(super) sweeps: Map<IdentityName, Sweep>,
+        /// From feature level 10, it replaces `chains`, `cancels` and `cancel_subjects`.
+        pub(super) register: Register,
     }
 }
 
@@ -191,6 +193,7 @@ impl Initiator {
         self.verdicts.remove(&name);
         self.losses.remove(&name);
         self.chains.forget(name);
+        self.register.close(name);
         self.setbacks.remove(&name);
         self.revised.remove(&name);
         self.sweeps.remove(&name);
@@ -206,6 +209,11 @@ impl Initiator {
     /// The messages that are neither confirmed nor announced, if the counterparty is dialled.
     pub(super) fn backlog(&self, name: IdentityName) -> Option<u64> {
         self.dial(name).map(|dial| dial.count)
+    }
+
+    pub(super) fn is_nearly_full(&self, name: IdentityName) -> bool {
+        self.dial(name)
+            .is_some_and(|it| it.count > COPIES_MAX / 8 * 7 || it.bytes > COPY_BYTES_MAX / 8 * 7)
     }
 
     /// Counts a copy against the limits. Returns false if there is no room.

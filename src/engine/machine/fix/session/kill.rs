@@ -2,17 +2,17 @@
 //! their orders, and a killed session stays connected for that long.
 //!
 //! A service need not repeat a cancel that is pending. So each order's cancel is followed from the start,
-//! and the operator waits for the unanswered ones too.
-
-use std::collections::BTreeSet;
+//! and the operator waits for the unanswered ones too. The `register` decides when an order has ended.
+//! Below feature level 10, the `frozen` rules do.
 
 use serde::{Deserialize, Serialize};
 
-use super::answers::answers_replace;
 use super::dial::SUSPENDED;
-use super::initiator::{COPIES_MAX, Initiator};
+use super::frozen::answers_replace;
+use super::initiator::{Initiator, Kept};
 use super::orders::NOTICES_MAX;
 use super::queue::{OUTPUT_BYTES_MAX, Priority, label};
+use super::register::{Effect, Register};
 use super::turn::Turn;
 use super::{Application, PlantedBug, Sessions, is_planted};
 use crate::fix::outlet::may_cancel;
@@ -20,12 +20,11 @@ use crate::fix::wire::{SOH, find_field};
 use crate::fix::{Message, tag};
 use crate::service::IdentityName;
 use crate::service::fix_acceptor::{Action, Ending, OpenCancels};
-use crate::typed::OrderedMap;
+use crate::typed::{Cx, Machine};
+use quorate_base::types::Timestamp;
 
-/// What names the subject of a cancel, from the most specific. The numbers are `OrigCrossID`, `ListID`
-/// and `QuoteID`.
-pub(super) const ID_TAGS: [u32; 6] =
-    [tag::ORIG_CL_ORD_ID, tag::ORDER_ID, tag::CL_ORD_ID, 551, 66, 117];
+/// The orders whose status one transaction may request.
+const STEPS_MAX: usize = 64;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Kill {
@@ -35,11 +34,12 @@ pub(super) struct Kill {
     pub(super) must_repeat: bool,
     /// The session's revision after the last of those commands.
     revision: u64,
-    /// The cancels for which the operator waits, and the refused ones among them.
-    open: u64,
-    refused: u64,
+    /// The cancels for which the operator waits, and the refused ones among them. From feature level 10,
+    /// only [`Initiator::kill`] fills them in.
+    pub(super) open: u64,
+    pub(super) refused: u64,
     /// The other unanswered cancels.
-    unawaited: u64,
+    pub(super) unawaited: u64,
 }
 
 impl Kill {
@@ -52,22 +52,6 @@ impl Kill {
     }
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-pub(super) struct OpenCancel {
-    /// The `ClOrdID` of the newest request, which is all that some answers have.
-    pub(super) request: Option<String>,
-    /// An operator waits for it.
-    pub(super) is_awaited: bool,
-    pub(super) is_refused: bool,
-    /// It cancels a list, quotes or all orders.
-    pub(super) is_for_many: bool,
-}
-
-/// Whether the answers to this cancel can be understood here. Those to a declared type cannot.
-fn is_standard(cancel: &[u8]) -> bool {
-    Priority::of(cancel, &[]) == Priority::Cancel
-}
-
 /// The fields in which a cancel request agrees with its repeats: all but its own id, text and time.
 pub(super) fn meaning(cancel: &[u8]) -> String {
     let is_shared =
@@ -75,121 +59,65 @@ pub(super) fn meaning(cancel: &[u8]) -> String {
     cancel.split(|&byte| byte == SOH).filter(is_shared).map(label).collect::<Vec<_>>().join("|")
 }
 
-pub(super) fn subject(cancel: &[u8]) -> String {
-    // The answer about one order of a batch must not stand for the others.
-    if !is_standard(cancel) {
-        return label(cancel.split(|&byte| byte == SOH).next().unwrap_or_default());
-    }
-    // A repeated mass cancel has another id, but the same scope.
-    if cancel.starts_with(b"35=q\x01") {
-        return meaning(cancel);
-    }
-    let mut tags = ID_TAGS.into_iter().chain([tag::MSG_TYPE]);
-    label(tags.find_map(|tag| find_field(cancel, tag)).unwrap_or_default())
-}
-
-fn ids_of(
-    all: &OrderedMap<(IdentityName, String), OpenCancel>,
-    name: IdentityName,
-    is_awaited: bool,
-) -> impl Iterator<Item = &String> {
-    let cancels = all.range((name, String::new())..).take_while(move |(key, _)| key.0 == name);
-    cancels.filter(move |(_, cancel)| cancel.is_awaited == is_awaited).map(|(key, _)| &key.1)
-}
-
 impl Initiator {
-    pub(super) fn watch_cancel(&mut self, name: IdentityName, fields: &[u8]) {
-        let Some(kill) = self.line(name).map(|line| line.kill) else { return };
+    pub(super) fn kill(&self, name: IdentityName) -> Option<Kill> {
+        let kill = self.line(name)?.kill;
+        let (open, refused) = self.register.awaited(name).unwrap_or((kill.open, kill.refused));
+        Some(Kill { open, refused, ..kill })
+    }
+
+    pub(super) fn watch_cancel(&mut self, name: IdentityName, fields: &[u8], now: Timestamp) {
         // Declaring a request for information lets it pass a suspension, but it ends no order.
         if self.has_level_9(name) && !find_field(fields, tag::MSG_TYPE).is_some_and(may_cancel) {
             return;
         }
-        let id = subject(fields);
-        let is_for_many = !matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"));
-        let was_awaited = self.close_cancel(name, &id).is_some_and(|earlier| earlier.is_awaited);
-        let is_awaited = was_awaited || kill.is_watching && kill.open < 3 * COPIES_MAX;
-        // Many venues never answer the cancel of a list or of quotes, which must not fail a later kill.
-        if is_awaited || !is_for_many && kill.open + kill.unawaited < COPIES_MAX {
-            let request =
-                find_field(fields, tag::CL_ORD_ID).filter(|_| is_standard(fields)).map(label);
-            self.open_cancel(
-                name,
-                id,
-                OpenCancel { request, is_awaited, is_refused: false, is_for_many },
-            );
+        if self.register.has(name) {
+            let is_awaited = self.line(name).is_some_and(|line| line.kill.is_watching);
+            self.register.enter_cancel(name, fields, is_awaited, now);
+        } else {
+            self.open_cancel_for(name, fields);
         }
     }
 
-    /// Starts or ends the operator's wait for all unanswered cancels.
-    pub(super) fn await_cancels(&mut self, name: IdentityName, is_awaited: bool) {
-        for id in ids_of(&self.cancels, name, !is_awaited).cloned().collect::<Vec<_>>() {
-            if let Some(cancel) = self.close_cancel(name, &id)
-                && !cancel.is_refused
-                && !cancel.is_for_many
-            {
-                self.open_cancel(name, id, OpenCancel { is_awaited, ..cancel });
-            }
+    /// Has the operator wait for the unanswered cancels.
+    fn start_wait(&mut self, name: IdentityName, now: Timestamp) {
+        self.await_cancels(name, true);
+        self.register.start_wait(name, now);
+        // The queue may also hold mass cancels. The register follows the others already.
+        let is_followed = |fields: &[u8]| {
+            self.register.has(name)
+                && matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"))
+        };
+        let waiting = self.queued(name).map(|(_, queued)| &queued.copy.fields);
+        let waiting: Vec<_> = waiting
+            .filter(|it| self.priority(name, &it.0) == Priority::Cancel && !is_followed(&it.0))
+            .cloned()
+            .collect();
+        for cancel in waiting {
+            self.watch_cancel(name, &cancel.0, now);
         }
     }
 
-    /// The service has said that their orders have ended.
-    pub(super) fn close_awaited_cancels(&mut self, name: IdentityName) {
-        for id in ids_of(&self.cancels, name, true).cloned().collect::<Vec<_>>() {
-            self.close_cancel(name, &id);
+    pub(super) fn note_given_up(&mut self, name: IdentityName, copy: &Kept) {
+        if !self.register.has(name) {
+            return self.chain_given_up(name, copy);
         }
+        // The entries that a recovery has lost may have transmitted any message.
+        let may_have_arrived = copy.offered_at.is_some() || self.awaits_fills(name);
+        // The time only makes a step due, and that of the copy has passed.
+        self.register.note_given_up(name, &copy.fields.0, may_have_arrived, copy.time);
     }
 
-    pub(super) fn open_cancel(&mut self, name: IdentityName, id: String, cancel: OpenCancel) {
-        self.lines.update(&name, |line| {
-            line.kill.open += u64::from(cancel.is_awaited);
-            line.kill.unawaited += u64::from(!cancel.is_awaited);
-            line.kill.refused += u64::from(cancel.is_refused);
-        });
-        if let Some(request) = cancel.request.clone() {
-            self.cancel_subjects.insert((name, request), id.clone());
-        }
-        self.cancels.insert((name, id), cancel);
-    }
-
-    pub(super) fn close_cancel(&mut self, name: IdentityName, id: &str) -> Option<OpenCancel> {
-        let cancel = self.cancels.remove(&(name, id.to_owned()))?;
-        self.lines.update(&name, |line| {
-            line.kill.open -= u64::from(cancel.is_awaited);
-            line.kill.unawaited -= u64::from(!cancel.is_awaited);
-            line.kill.refused -= u64::from(cancel.is_refused);
-        });
-        if let Some(request) = cancel.request.clone() {
-            self.cancel_subjects.remove(&(name, request));
-        }
-        Some(cancel)
-    }
-
-    /// After the service has learned of a loss, forgets the cancels whose answers may never come. They would
-    /// fail every later kill. Those that are still on their way, or that an operator waits for, remain.
-    pub(super) fn forget_lost_cancels(&mut self, name: IdentityName) {
-        let mut lost: BTreeSet<_> = ids_of(&self.cancels, name, false).cloned().collect();
-        if lost.is_empty() {
-            return;
+    /// The service learns that messages may have been lost.
+    pub(super) fn note_interruption(&mut self, name: IdentityName, now: Timestamp) {
+        if !self.register.has(name) {
+            return self.forget_lost_cancels(name);
         }
         let sent = self.pending(name, 0..=u64::MAX).map(|(_, copy)| copy);
-        for copy in sent.chain(self.queued(name).map(|(_, queued)| &queued.copy)) {
-            if self.priority(name, &copy.fields.0) == Priority::Cancel {
-                lost.remove(&subject(&copy.fields.0));
-            }
-        }
-        for id in lost {
-            self.close_cancel(name, &id);
-        }
-    }
-
-    /// The same for one message that the service gets back.
-    pub(super) fn forget_undelivered_cancel(&mut self, name: IdentityName, message: Message<'_>) {
-        let request = (name, label(message.get(tag::CL_ORD_ID).unwrap_or_default()));
-        if let Some(id) = self.cancel_subjects.get(&request).cloned()
-            && self.cancels.get(&(name, id.clone())).is_some_and(|cancel| !cancel.is_awaited)
-        {
-            self.close_cancel(name, &id);
-        }
+        let all = sent.chain(self.queued(name).map(|(_, queued)| &queued.copy));
+        let cancels = all.filter(|copy| self.priority(name, &copy.fields.0) == Priority::Cancel);
+        let on_their_way = cancels.filter_map(|copy| Register::id_of(&copy.fields.0)).collect();
+        self.register.note_loss(name, &on_their_way, now);
     }
 
     /// Whether the operation with this revision still waits for the venue.
@@ -199,8 +127,8 @@ impl Initiator {
     }
 
     pub(super) fn open_cancels(&self, name: IdentityName) -> Option<OpenCancels> {
-        let kill = self.line(name)?.kill;
-        let ids = ids_of(&self.cancels, name, true).map(String::as_str);
+        let kill = self.kill(name)?;
+        let ids = self.register.awaited_ids(name).chain(self.awaited_cancels(name));
         let mut open = OpenCancels::new(name, kill.open, kill.refused, ids);
         self.add_verdict(&mut open);
         Some(open)
@@ -215,6 +143,29 @@ impl Sessions {
                 && (self.initiator.awaits_venue(name)
                     || self.initiator.head(name, Priority::Cancel).is_some())
         })
+    }
+
+    /// Takes the steps that are due for the orders in doubt, and arranges to be called again for the rest.
+    fn resolve_doubts<M: Machine>(&mut self, cx: &mut Cx<'_, M>, name: IdentityName) {
+        // The answers that a queued cancel or a resend will bring may settle them.
+        if self.initiator.head(name, Priority::Cancel).is_some() || self.has_gap(name) {
+            return;
+        }
+        let may_ask = !self.initiator.is_counted(name);
+        let repeats = self.is_killing(name);
+        for steps in 0.. {
+            let Some((time, serial)) = self.initiator.register.next_due(name) else { return };
+            // A full backlog would roll back the venue's message. Its next one makes a new attempt.
+            if self.initiator.is_nearly_full(name) {
+                return;
+            }
+            if cx.time < time || steps == STEPS_MAX || cx.published_bytes() > OUTPUT_BYTES_MAX {
+                return self.wake(cx, name, time.max(cx.time));
+            }
+            for request in self.initiator.register.step(name, serial, may_ask, repeats, cx.time) {
+                self.queue_message(cx, name, &request, true);
+            }
+        }
     }
 
     pub(super) fn must_stay_offline(&self, name: IdentityName) -> bool {
@@ -244,16 +195,7 @@ impl<A: Application> Turn<'_, '_, A> {
         });
         let initiator = &mut self.service.sessions().initiator;
         initiator.start_verdict(name, self.cx.time);
-        initiator.await_cancels(name, true);
-        // The queue may also hold mass cancels.
-        let waiting = initiator.queued(name).map(|(_, queued)| &queued.copy.fields);
-        let waiting: Vec<_> = waiting
-            .filter(|it| initiator.priority(name, &it.0) == Priority::Cancel)
-            .cloned()
-            .collect();
-        for cancel in waiting {
-            initiator.watch_cancel(name, &cancel.0);
-        }
+        initiator.start_wait(name, self.cx.time);
         let mut ending = Ending::Done;
         self.with_headroom(|turn| ending = turn.cancel());
         let is_suspended = self.service.sessions().is_suspended(name);
@@ -261,10 +203,12 @@ impl<A: Application> Turn<'_, '_, A> {
         ending
     }
 
-    /// Applies a message of the venue to the open cancels.
-    pub(super) fn follow_cancels(&mut self, message: Message<'_>) {
+    /// Applies a message of the venue to the open cancels. Returns whether it only answers a status
+    /// request of the register, of which the service knows nothing.
+    pub(super) fn follow_cancels(&mut self, message: Message<'_>) -> bool {
         let name = self.name;
-        let Some(kill) = self.line().map(|line| line.kill) else { return };
+        let now = self.cx.time;
+        let Some(kill) = self.service.sessions().initiator.kill(name) else { return false };
         // The order may now have another id than the one that was canceled.
         if kill.open > 0 && answers_replace(message) {
             if kill.is_watching {
@@ -274,17 +218,30 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.service.sessions().initiator.refuse_original(name, message);
             }
         }
+        let base = self.party().base;
         let initiator = &mut self.service.sessions().initiator;
-        if is_planted::<A>(PlantedBug::TrustUnknownOrder) {
-            initiator.chains.forget(name);
+        let mut effect = Effect::None;
+        if initiator.register.has(name) {
+            effect = initiator.register.take(name, message, base, now);
+        } else {
+            if is_planted::<A>(PlantedBug::TrustUnknownOrder) {
+                initiator.chains.forget(name);
+            }
+            if initiator.chains.has_links() {
+                initiator.follow_chain(name, message);
+            }
+            initiator.take_cancel_answer(name, message, now);
         }
-        if initiator.chains.has_links() {
-            initiator.follow_chain(name, message);
+        if matches!(effect, Effect::Accepted | Effect::AcceptedForAll) {
+            initiator.start_sweep(name, now);
         }
-        initiator.take_cancel_answer(name, message, self.cx.time);
+        if effect == Effect::AcceptedForAll {
+            initiator.trust_verdict(name);
+        }
         if message.kind() == "8" {
-            initiator.extend_sweep(name, self.cx.time);
+            initiator.extend_sweep(name, now);
         }
+        effect == Effect::Private
     }
 
     pub(super) fn may_lack_reports(&mut self) -> bool {
@@ -314,6 +271,7 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         if action == Action::Resume {
             self.service.sessions().initiator.await_cancels(self.name, false);
+            self.service.sessions().initiator.register.end_wait(self.name, false);
             self.service.sessions().initiator.drop_verdict(self.name, self.cx.time);
         }
         if !matches!(action, Action::LogOut | Action::Suspend) {
@@ -327,6 +285,12 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn continue_kill(&mut self) {
         let name = self.name;
         self.review_verdict();
+        if self.service.sessions().is_logged_on(name) {
+            self.service.sessions().resolve_doubts(self.cx, name);
+        }
+        if self.service.sessions().initiator.register.take_repeat(name) {
+            self.repeat_kill();
+        }
         let sessions = self.service.sessions();
         if !sessions.is_suspended(name) || !sessions.is_logged_on(name) {
             return;
@@ -337,10 +301,11 @@ impl<A: Application> Turn<'_, '_, A> {
         let is_answered = |kill: Kill| kill.open == if has_level_8 { kill.refused } else { 0 };
         let is_due =
             |kill: Kill| kill.is_watching && kill.must_repeat && (is_quiet || is_answered(kill));
-        if self.line().is_some_and(|line| is_due(line.kill)) && !self.may_lack_reports() {
+        if sessions.initiator.kill(name).is_some_and(is_due) && !self.may_lack_reports() {
             self.change_line(|line| line.kill.must_repeat = false);
             self.with_headroom(|turn| _ = turn.cancel());
             self.review_verdict();
+            self.service.sessions().resolve_doubts(self.cx, name);
         }
         let is_watching = self.line().is_some_and(|line| line.kill.is_watching);
         let sessions = self.service.sessions();

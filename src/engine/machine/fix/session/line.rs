@@ -3,8 +3,8 @@
 //! Its parts are the outbound `queue`, the recovery of inbound `gaps`, the `kill` switch and the `retry`
 //! clock. The session layer has no timers, so it has the connected gateway wake it.
 //!
-//! Feature level 8 adds the `verdict` on an operator's cancels, the `chains` of replaced ids, and the
-//! duty to `reconcile` after a loss. Level 9 corrects how `answers` are read, and adds the `sweep`.
+//! Feature level 8 adds the `verdict` on an operator's cancels, and the duty to `reconcile` after a loss.
+//! Level 9 adds the `sweep`, and level 10 the `register` of orders.
 
 use serde::{Deserialize, Serialize};
 
@@ -91,12 +91,14 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().initiator.has_level_8(self.name)
     }
 
-    /// Starts the rules of feature level 8, and those of level 9 if the cluster has it. Without `terms`,
+    /// Starts the rules of feature level 8, and those of the later levels that the cluster has. Without `terms`,
     /// the line keeps the ones that it has.
     pub(super) fn set_venue_terms(&mut self, terms: Option<&VenueTerms>) {
         let name = self.name;
         let is_recovering = self.is_recovering();
         let has_level_9 = self.cx.has(Capability::StandardAnswers);
+        let has_register = self.cx.has(Capability::OrderRegister);
+        let base = self.party().base;
         let initiator = &mut self.service.sessions().initiator;
         if !initiator.has_level_8(name) {
             initiator.verdicts.insert(name, Verdict::new(self.cx.time));
@@ -109,6 +111,9 @@ impl<A: Application> Turn<'_, '_, A> {
         if has_level_9 && !initiator.has_level_9(name) && !is_planted::<A>(PlantedBug::GuessAnswers)
         {
             initiator.revised.insert(name, Revised::default());
+        }
+        if has_register && initiator.has_level_9(name) && !initiator.register.has(name) {
+            initiator.start_register(name, base, self.cx.time);
         }
         if let Some(terms) = terms.filter(|&terms| initiator.venues.get(&name) != Some(terms)) {
             initiator.venues.insert(name, terms.clone());

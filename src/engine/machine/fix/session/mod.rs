@@ -1,16 +1,15 @@
 //! The replicated session layer: its state, and its interface to the service.
 //!
 //! What this module publishes is part of the state hash, including its texts. A change of behaviour
-//! therefore needs a new variant of `Request`.
+//! therefore needs a new variant of `Request`, or a `Capability` of a new feature level.
 
-mod answers;
 mod backlog;
 mod carry;
-mod chains;
 mod copies;
 mod delivery;
 mod dial;
 mod exposure;
+mod frozen;
 mod gaps;
 mod hours;
 mod inbound;
@@ -27,6 +26,7 @@ mod purge;
 mod queue;
 mod reconcile;
 mod recovery;
+mod register;
 mod renumber;
 mod retry;
 mod seldom;
@@ -41,6 +41,7 @@ use serde::{Deserialize, Serialize};
 
 use self::backlog::{Backlog, Cause};
 use self::delivery::Delivery;
+pub use self::frozen::OrderNews;
 use self::hours::Hours;
 use self::initiator::Initiator;
 pub use self::initiator::Notice;
@@ -108,7 +109,7 @@ pub trait Application: Machine {
     ///
     /// From feature level 8, it is called while an operator's `fix cancel` or `fix kill` is unfinished,
     /// which then succeeds only at `Some(0)`. A kill passes `Timestamp(u64::MAX)`. With `None`, the
-    /// session layer follows the answers to standard cancel requests instead.
+    /// session layer needs the venue's proof for each order that the service cancels instead.
     ///
     /// The answer decides when the session logs out, so add this method under a new service version.
     fn open_orders(

@@ -116,6 +116,14 @@ impl<A: Application> FixAcceptor for A {
         }
     }
 
+    fn start_registers(&mut self, context: &Context<'_>) {
+        for name in self.sessions().initiator.venues.keys().copied().collect::<Vec<_>>() {
+            Cx::hook(self, context, |service, cx| {
+                Turn { service, cx, name }.set_venue_terms(None);
+            });
+        }
+    }
+
     fn accepts_fix(&self, version: u32) -> bool {
         let command = A::command(Input { request: Request::Heartbeat, transmitted: 0 });
         A::introduced_in(&command).max(command.first_service_version()) <= version

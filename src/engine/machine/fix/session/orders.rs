@@ -325,7 +325,7 @@ impl<A: Application> Turn<'_, '_, A> {
         if is_lost || dial.is_interrupted {
             self.change_dial(|dial| dial.is_interrupted = false);
             self.repeat_kill();
-            self.service.sessions().initiator.forget_lost_cancels(self.name);
+            self.service.sessions().initiator.note_interruption(self.name, self.cx.time);
             self.notify(Notice::Interrupted);
         }
         // The entries that a recovery has lost may have transmitted any message.
@@ -340,6 +340,11 @@ impl<A: Application> Turn<'_, '_, A> {
                     (fields_of(&copy), copy.offered_at.is_some() || is_recovered);
                 let message = fields.message();
                 self.service.sessions().initiator.forget_undelivered_cancel(self.name, message);
+                self.service
+                    .sessions()
+                    .initiator
+                    .register
+                    .note_announced(self.name, &copy.fields.0);
                 self.notify(Notice::Undelivered { message, may_have_arrived });
                 // A cancel may have named this replacement, which the venue does not know. A gateway
                 // of release 0.1.5 lets a declared cancel expire.

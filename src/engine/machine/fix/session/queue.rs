@@ -6,6 +6,7 @@ use super::initiator::{Initiator, Kept};
 use super::kill::meaning;
 use super::logout::Phase;
 use super::orders::UNASKED_MAX;
+use super::register::Number;
 use super::turn::Turn;
 use super::unconfirmed::Bytes;
 use super::{Application, Sessions, publish};
@@ -249,6 +250,20 @@ impl Sessions {
         is_transient: bool,
     ) {
         let fields = message.as_bytes();
+        if self.initiator.register.has(to) {
+            self.initiator.register.enter(to, fields);
+        }
+        self.queue_message(cx, to, message, is_transient);
+    }
+
+    pub(super) fn queue_message<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        message: &Outgoing,
+        is_transient: bool,
+    ) {
+        let fields = message.as_bytes();
         let priority = self.initiator.priority(to, fields);
         // Each repeat of an operator's command would otherwise queue all cancels once more.
         if priority == Priority::Cancel
@@ -260,7 +275,9 @@ impl Sessions {
         }
         let cancelled = self.initiator.cancelled_in_queue(to, fields);
         match priority {
-            Priority::Cancel if cancelled.is_none() => self.initiator.watch_cancel(to, fields),
+            Priority::Cancel if cancelled.is_none() => {
+                self.initiator.watch_cancel(to, fields, cx.time);
+            }
             Priority::Order => self.note_undeclared(to, message.kind()),
             _ => {}
         }
@@ -359,13 +376,25 @@ impl Sessions {
     /// Numbers and publishes a message for which room is reserved.
     fn transmit<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, queued: Queued) {
         let Queued { mut copy, is_transient } = queued;
-        if self.initiator.priority(to, &copy.fields.0) == Priority::Order {
-            self.initiator.note_transmitted(to, &copy.fields.0);
-        } else {
-            // Only an order ages while it waits.
+        let is_order = self.initiator.priority(to, &copy.fields.0) == Priority::Order;
+        // Only an order ages while it waits.
+        if !is_order {
             copy.time = cx.time;
         }
         let number = self.next_outbound(to);
+        if self.initiator.register.has(to) {
+            let base = self.parties.get(&to).map_or(0, |party| party.base);
+            let number = Number { base, value: number };
+            self.initiator.register.note_transmitted(
+                to,
+                &copy.fields.0,
+                number,
+                is_transient,
+                cx.time,
+            );
+        } else if is_order {
+            self.initiator.chain_transmitted(to, &copy.fields.0);
+        }
         self.parties.update(&to, |party| party.sent = number);
         let message = Outgoing { bytes: to_buffer(&copy.fields.0[..]) };
         publish(cx, to, &to_buffer(Stored::encode(&message, number, copy.time)));
@@ -387,8 +416,12 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn take_back_numbers(&mut self, first: u64, age_max_ns: u64) {
         let name = self.name;
         let now = self.cx.time;
+        let party = self.party();
         self.update(|party| party.sent = first - 1);
         let sessions = self.service.sessions();
+        for value in first..=party.sent {
+            sessions.initiator.register.take_back(name, Number { base: party.base, value });
+        }
         for copy in sessions.initiator.take_pending(name, first) {
             let cancel_types = sessions.initiator.cancel_types(name);
             let priority = Priority::of(&copy.fields.0, cancel_types);

@@ -8,6 +8,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::initiator::Initiator;
+use super::kill::Kill;
 use super::queue::Priority;
 use super::turn::Turn;
 use super::{Application, Sessions};
@@ -80,7 +81,7 @@ impl Initiator {
 
     /// Whether further messages of the venue can finish the command.
     pub(super) fn awaits_venue(&self, name: IdentityName) -> bool {
-        self.line(name).is_some_and(|line| line.kill.is_unfinished())
+        self.kill(name).is_some_and(Kill::is_unfinished)
             || self.verdicts.get(&name).is_some_and(|it| it.is_counting)
     }
 
@@ -178,6 +179,7 @@ impl<A: Application> Turn<'_, '_, A> {
             verdict.undeclared.take_if(|_| !sessions.is_suspended(name));
             if !verdict.is_counting {
                 sessions.initiator.close_awaited_cancels(name);
+                sessions.initiator.register.end_wait(name, true);
             } else if now < verdict.since + POLL_TIME {
                 sessions.wake(self.cx, name, now + POLL_INTERVAL);
             }

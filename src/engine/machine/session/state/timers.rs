@@ -98,7 +98,9 @@ impl<S: Service> State<S> {
         }
         self.service.roll_back();
         effects.roll_back();
-        self.output.get_mut().roll_back();
+        if !self.mutants.has(Mutant::PublishFailedTimer) {
+            self.output.get_mut().roll_back();
+        }
         self.timer_failures.total += 1;
         self.timer_failures.last = fired.err().map(|why| (id, why));
         // Waiting cannot help a timer for which even the empty queue is too small.

@@ -40,13 +40,14 @@ impl Schema {
         bytes: &[u8],
         as_text: fn(&[u8]) -> Option<String>,
     ) -> Result<Value, DecodeError> {
-        let mut decoder = Decoder { as_text, ..Decoder::new(self, u32::MAX, bytes) };
-        let reason = match decoder.value(shape, 0) {
-            Ok(value) if decoder.rest.is_empty() => return Ok(value),
-            Ok(_) => "the message is longer than its type".to_owned(),
-            Err(reason) => printable(&reason),
-        };
-        Err(DecodeError { offset: bytes.len() - decoder.rest.len(), reason })
+        Decoder { as_text, ..Decoder::new(self, u32::MAX, bytes) }.message(shape)
+    }
+
+    /// As [`Schema::decode`], but every integer of a 64-bit or 128-bit type becomes a decimal string,
+    /// which JavaScript does not round.
+    #[doc(hidden)]
+    pub fn decode_quoted(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
+        Decoder { quotes_wide_integers: true, ..Decoder::new(self, u32::MAX, bytes) }.message(shape)
     }
 
     /// Decodes the stored value at the start of `bytes`, and advances past it. Snapshots leave out
@@ -68,11 +69,30 @@ struct Decoder<'a> {
     room: usize,
     layout: u32,
     as_text: fn(&[u8]) -> Option<String>,
+    quotes_wide_integers: bool,
 }
 
 impl<'a> Decoder<'a> {
     fn new(schema: &'a Schema, layout: u32, rest: &'a [u8]) -> Self {
-        Self { schema, rest, room: DECODED_BYTES_MAX, layout, as_text: |_| None }
+        Self {
+            schema,
+            rest,
+            room: DECODED_BYTES_MAX,
+            layout,
+            as_text: |_| None,
+            quotes_wide_integers: false,
+        }
+    }
+
+    /// Decodes all the bytes as one value.
+    fn message(mut self, shape: &Shape) -> Result<Value, DecodeError> {
+        let length = self.rest.len();
+        let reason = match self.value(shape, 0) {
+            Ok(value) if self.rest.is_empty() => return Ok(value),
+            Ok(_) => "the message is longer than its type".to_owned(),
+            Err(reason) => printable(&reason),
+        };
+        Err(DecodeError { offset: length - self.rest.len(), reason })
     }
 
     fn take<T: Deserialize<'a>>(&mut self) -> Result<T, String> {
@@ -138,6 +158,12 @@ impl<'a> Decoder<'a> {
                 match &variant.shape {
                     Shape::Unit => Ok(name.into()),
                     shape => Ok([(name, self.value(shape, depth)?)].into_iter().collect()),
+                }
+            }
+            Shape::U64 | Shape::I64 | Shape::U128 | Shape::I128 if self.quotes_wide_integers => {
+                match self.primitive(shape)? {
+                    Value::Number(number) => Ok(self.text(&number.to_string())?.into()),
+                    quoted => Ok(quoted),
                 }
             }
             _ => self.primitive(shape),

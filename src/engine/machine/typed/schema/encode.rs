@@ -39,8 +39,29 @@ impl Schema {
     /// A value has the wrong type or is out of range; a field is unknown, repeated or missing; or
     /// the text exceeds 16 MiB or 128 levels of nesting.
     pub fn encode(&self, shape: &Shape, json: &str) -> Result<Vec<u8>, EncodeError> {
-        let mut encoder =
-            Encoder { schema: self, bytes: Vec::new(), path: String::new(), is_in_new_form: false };
+        self.encode_with(shape, json, false)
+    }
+
+    /// As [`Schema::encode`], but an integer of 2^53 or more must be a decimal string. As a number,
+    /// JavaScript may have rounded it.
+    #[doc(hidden)]
+    pub fn encode_quoted(&self, shape: &Shape, json: &str) -> Result<Vec<u8>, EncodeError> {
+        self.encode_with(shape, json, true)
+    }
+
+    fn encode_with(
+        &self,
+        shape: &Shape,
+        json: &str,
+        needs_quotes: bool,
+    ) -> Result<Vec<u8>, EncodeError> {
+        let mut encoder = Encoder {
+            schema: self,
+            bytes: Vec::new(),
+            path: String::new(),
+            is_in_new_form: false,
+            needs_quotes,
+        };
         let result = parse(json).and_then(|json| encoder.value(shape, json, 0));
         let Encoder { bytes, path, .. } = encoder;
         result.map(|()| bytes).map_err(|reason| EncodeError {
@@ -56,6 +77,8 @@ struct Encoder<'a> {
     /// The place of the current value. An error leaves it unchanged.
     path: String,
     is_in_new_form: bool,
+    /// Integers that a 64-bit float may not hold must be strings.
+    needs_quotes: bool,
 }
 
 type Encoded = Result<(), String>;
@@ -242,7 +265,11 @@ impl Encoder<'_> {
     }
 
     fn integer<T: FromStr + Display + Serialize>(&mut self, json: &str, range: [T; 2]) -> Encoded {
-        self.put(&json::integer(json, range)?)
+        let value = json::integer(json, range)?;
+        if self.needs_quotes {
+            json::require_quotes_if_large(json)?;
+        }
+        self.put(&value)
     }
 }
 

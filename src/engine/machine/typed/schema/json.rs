@@ -82,6 +82,19 @@ pub(super) fn integer<T: FromStr + Display>(json: &str, [min, max]: [T; 2]) -> R
     })
 }
 
+/// Refuses an integer without quotes that a 64-bit float may have rounded.
+pub(super) fn require_quotes_if_large(json: &str) -> Result<(), String> {
+    // Only a number beyond `i128` is an integer and has no value here.
+    if json.starts_with('"')
+        || whole(json).is_some_and(|it| it.unsigned_abs() < EXACT_FLOAT_END.into())
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "{json:.60} may have been rounded; put an integer of 2^53 or more in double quotes"
+    ))
+}
+
 /// The exact value of a JSON number, if it is whole and fits.
 fn whole(json: &str) -> Option<i128> {
     let (mantissa, exponent) = json.split_once(['e', 'E']).unwrap_or((json, "0"));

@@ -272,3 +272,34 @@ fn json_can_name_the_form_of_a_changed_message() {
         assert!(error.starts_with(start), "{json}: {error}");
     }
 }
+
+#[test]
+fn quoted_form_has_every_wide_integer_as_a_string() {
+    type All = (u32, u64, Option<i64>, u128, i128, f64, BTreeMap<u64, i64>);
+    let schema = of_command::<All>();
+    let value: All = (7, 7, Some(i64::MIN), 7, i128::MIN, 1e300, [(u64::MAX, -1)].into());
+    let bytes = postcard::to_stdvec(&value).unwrap();
+    let json = schema.decode_quoted(&schema.command, &bytes).unwrap();
+    let map = serde_json::json!({ "18446744073709551615": "-1" });
+    let lowest = [i64::MIN.to_string(), i128::MIN.to_string()];
+    assert_eq!(json, serde_json::json!([7, "7", lowest[0], "7", lowest[1], 1e300, map]));
+    assert_eq!(schema.encode_quoted(&schema.command, &json.to_string()), Ok(bytes));
+}
+
+#[test]
+fn quoted_form_refuses_a_number_that_a_float_may_have_rounded() {
+    let schema = Schema::default();
+    for exact in ["0", "9007199254740991", "-9007199254740991", "1e3", r#""9007199254740993""#] {
+        let encoded = schema.encode_quoted(&Shape::I64, exact).unwrap();
+        assert_eq!(Ok(encoded), schema.encode(&Shape::I64, exact));
+    }
+    for (shape, large) in [
+        (Shape::U64, "9007199254740992".to_owned()),
+        (Shape::I64, "-9007199254740992".to_owned()),
+        (Shape::U128, u128::MAX.to_string()),
+    ] {
+        assert!(schema.encode(&shape, &large).is_ok());
+        let error = schema.encode_quoted(&shape, &large).unwrap_err().to_string();
+        assert!(error.contains("in double quotes"), "{error}");
+    }
+}

@@ -5,7 +5,9 @@ use quorate_base::frame::Kind;
 use quorate_base::frame::payload::{CommandPrefix, SessionOpen};
 use quorate_base::types::{ClientSequence, Commit, SessionId};
 use quorate_journal::rig::{GROUP, Rig, SEGMENT};
+use quorate_journal::segment::retention::RetentionLimits;
 use quorate_journal::snapshot::SNAPSHOT_FOLDER;
+use quorate_journal::space::NoRoom;
 use quorate_journal::storage::memory_disk::MemoryDisk;
 use quorate_journal::storage::segment_name;
 use quorate_machine::service::{Context, Echo, Rejection, Reply};
@@ -413,6 +415,51 @@ fn full_disk_is_reported_and_the_snapshot_is_retried() {
     world.rig.disk.set_space(None);
     worker.ask(2);
     assert!(matches!(run(&mut worker).as_slice(), [SnapshotEvent::Taken { answers: 2, .. }]));
+}
+
+/// Asks for a snapshot of a log that has grown, on a volume with `free` bytes.
+fn snapshot_with(world: &mut World, worker: &mut Worker, free: u64) -> io::Result<Stamp> {
+    world.commands(1);
+    world.rig.disk.set_volume(free);
+    worker.ask(world.commands);
+    let outcome = run(worker).pop();
+    world.rig.disk.set_space(None);
+    match outcome {
+        Some(SnapshotEvent::Taken { stamp, .. }) => Ok(stamp),
+        Some(SnapshotEvent::Failed { error, .. }) => Err(error),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn snapshot_leaves_the_reserve_unless_it_gives_space_back() {
+    let mut world = World::new();
+    let reserve = LogReserve::new(SEGMENT, 0);
+    let mut worker = world.worker(0, 2);
+    worker.reserve(reserve);
+    let tight = reserve.bytes() + 1000;
+    for _ in 0..2 {
+        let no_room = NoRoom::of(&snapshot_with(&mut world, &mut worker, tight).unwrap_err());
+        let NoRoom { needed_bytes, free_bytes, reserved_bytes } = no_room.unwrap();
+        assert_eq!((free_bytes, reserved_bytes), (tight, reserve.bytes()));
+        assert!(!world.rig.disk.list().unwrap().iter().any(|name| name.contains(".qsnap.")));
+        let stamp = snapshot_with(&mut world, &mut worker, tight + needed_bytes).unwrap();
+        assert!(stamp.file_bytes().abs_diff(needed_bytes) < 1000);
+    }
+    // The third replaces the first.
+    snapshot_with(&mut world, &mut worker, tight).unwrap();
+}
+
+#[test]
+fn snapshots_that_retention_awaits_may_use_the_reserve() {
+    let mut world = World::new();
+    world.fill_to(2 * SEGMENT);
+    let limits = RetentionLimits { size_bytes: SEGMENT, age_ns: 0, member_bytes: 0 };
+    let reserve = LogReserve::new(SEGMENT, 0).trimmed_to(limits);
+    let mut worker = world.worker(0, 2);
+    worker.reserve(reserve);
+    let first = snapshot_with(&mut world, &mut worker, reserve.bytes() + 1000).unwrap();
+    snapshot_with(&mut world, &mut worker, first.file_bytes() + 1000).unwrap();
 }
 
 #[test]

@@ -157,7 +157,7 @@ impl fmt::Display for Progress {
 }
 
 fn fingerprint(key: Option<&Key>) -> u64 {
-    key.map_or(0, |key| key.tag(&[b"quorate rotation fingerprint"]))
+    key.map_or(0, |key| key.highway_hash(&[b"quorate rotation fingerprint"]))
 }
 
 /// Why a node cannot take part in a rotation.

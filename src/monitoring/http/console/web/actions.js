@@ -360,7 +360,14 @@ export const ACTIONS = {
       confirm: "Remove member",
       dangerous: true,
       async run() {
-        if ((await command("status")).leader === node) {
+        const { leader, keys } = await command("status");
+        if (leader === node) {
+          if (!keys.certificate_until) {
+            throw new Error(
+              "Without certificates, this node cannot pass the removal to the next leader. " +
+                "Transfer the leadership, and then use the new leader's console.",
+            );
+          }
           await command("lead step-down");
           await until(`${name} still leads`, async () => ![null, node].includes((await command("status")).leader));
         }

@@ -90,6 +90,7 @@ fn forward_stop(prepare: impl FnOnce(&mut CatchUpTransport<FileDisk>, Nanos)) ->
     let addresses = vec![(FOLLOWER, address(&follower)), (LEADER, address(&leader))];
     let open = |own, catch_up, ended, control: Arc<dyn Wake>| {
         let settings = TransferSettings {
+            reserve: LogReserve::default(),
             group: GroupId(7),
             own,
             addresses: addresses.clone(),

@@ -1,5 +1,5 @@
-//! Where the members are reached: the member list, plus resolved DNS names and the addresses set
-//! by `quorate readdress`. Lives on the control thread, which passes changes on to the core and
+//! Feeds [`Addresses`] with the results of DNS lookups and the marker of `quorate readdress`, and
+//! reports what it finds. Lives on the control thread, which passes changes on to the core and
 //! the catch-up transport.
 
 use core::net::{IpAddr, SocketAddr};
@@ -8,15 +8,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::node::control::core_link::CoreLink;
 use quorate_admin::telemetry::event_sink::EventSink;
+use quorate_assembly::addresses::{Addresses, ReaddressStep, Receipt, locate};
 use quorate_base::frame::levels::{
-    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER, LEVEL_10_MARKER,
 };
-use quorate_base::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
-use quorate_base::link::{ControlToCore, Wake};
+use quorate_base::link::{ControlToCore, SharedWords, Wake};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::Changes;
+use quorate_control::controller::Controller;
+use quorate_control::datagram::Datagram;
 use quorate_io::disk::ownership::Owner;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 use quorate_sdk::config::{MemberSettings, Settings};
@@ -26,7 +30,7 @@ use quorate_sdk::names::{Endpoint, Names, Resolution};
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// The markers of feature levels 1 and up, each written once the log uses its level. An older
 /// release refuses a data directory with an unknown file.
-pub(crate) const LEVEL_MARKERS: [&str; 9] = [
+pub(crate) const LEVEL_MARKERS: [&str; 10] = [
     "needs-newer-quorate-feature-level-1",
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
@@ -36,9 +40,10 @@ pub(crate) const LEVEL_MARKERS: [&str; 9] = [
     LEVEL_7_MARKER,
     LEVEL_8_MARKER,
     LEVEL_9_MARKER,
+    LEVEL_10_MARKER,
 ];
 /// Written when an operator finalizes the upgrade, before the log gets the switch to the newest level.
-pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-9";
+pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-10";
 /// Marker files and folders that a data directory may hold, in addition to [`crate::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     quorate_journal::output::OUTPUT_FOLDER,
@@ -55,33 +60,18 @@ pub const MARKER_NAMES: &[&str] = &[
     LEVEL_MARKERS[6],
     LEVEL_MARKERS[7],
     LEVEL_MARKERS[8],
+    LEVEL_MARKERS[9],
     // Written by releases 0.1.3 to 0.1.6. They are no request for a later level.
     "needs-newer-quorate-finalizing-level-5",
     "needs-newer-quorate-finalizing-level-6",
     "needs-newer-quorate-finalizing-level-7",
     "needs-newer-quorate-finalizing-level-8",
+    "needs-newer-quorate-finalizing-level-9",
     FINALIZING_MARKER,
     UNAPPLIED_NAME,
     PAUSE_NAME,
     SKIPPED_NAME,
 ];
-
-/// A named member that sends from another address for this long is reported, in nanoseconds.
-const MISPLACED_NS: u64 = 10 * Nanos::SECOND;
-/// A named member that is silent at its address for this long may have moved, in nanoseconds.
-const SILENT_NS: u64 = Nanos::SECOND;
-
-/// What the control thread has seen of one node id.
-#[derive(Clone, Copy, Debug, Default)]
-struct Contact {
-    heard: Option<Nanos>,
-    /// Since when it sends from an address that its name does not resolve to.
-    misplaced: Option<Nanos>,
-    /// Its sending from another IP address than the listed one has been reported.
-    is_source_reported: bool,
-    /// The override that the core has.
-    core_address: Option<SocketAddr>,
-}
 
 /// The members' current addresses.
 #[derive(Debug)]
@@ -92,10 +82,7 @@ pub(crate) struct AddressBook {
     /// The address that this node has chosen among those of its name.
     own_ip: IpAddr,
     data_dir: PathBuf,
-    readdressing: bool,
-    /// The member list with every known address filled in.
-    located: MemberList,
-    contacts: [Contact; NODES_MAX],
+    addresses: Addresses,
 }
 
 /// The member list of the configuration file.
@@ -123,14 +110,7 @@ pub(crate) fn reachable(settings: &Settings, list: &MemberList) -> (MemberList, 
     let mut names = Names::new(settings.family(), None);
     names.set_hosts(list.hosts().filter(|(node, _)| *node != settings.node.id));
     names.wait_for_all();
-    (locate(&list, &names), names)
-}
-
-fn locate(list: &MemberList, names: &Names) -> MemberList {
-    list.map(|member| {
-        let at = |address: MemberAddress| names.locate(member.node(), address.into());
-        member.at(at(member.data), at(member.control), at(member.catch_up))
-    })
+    (locate(&list, |node, at| names.locate(node, at)), names)
 }
 
 /// A member's data, control and catch-up address as the list has them.
@@ -181,7 +161,6 @@ impl AddressBook {
         let readdressing = data_dir.join(READDRESS_MARKER).exists();
         let configured = configured(settings);
         if readdressing {
-            changes.set_readdressed(Some(&configured));
             events.readdressing();
         } else {
             report_differences(&configured, logged, events);
@@ -191,15 +170,13 @@ impl AddressBook {
             configured_name: Names::new(settings.family(), None),
             own_ip: settings.own().control.ip(),
             data_dir,
-            readdressing,
-            located: configured,
-            contacts: [Contact::default(); NODES_MAX],
+            addresses: Addresses::new(&configured, readdressing, changes),
         }
     }
 
     /// The member list with every known address filled in.
     pub(crate) const fn located(&self) -> &MemberList {
-        &self.located
+        self.addresses.located()
     }
 
     pub(crate) const fn names(&self) -> &Names {
@@ -208,30 +185,34 @@ impl AddressBook {
 
     /// Recomputes all addresses. Returns the messages that bring the core up to date.
     pub(crate) fn update(&mut self, changes: &Changes) -> Vec<ControlToCore> {
-        let list = changes.addressed();
-        self.names.set_hosts(list.hosts());
-        self.located = locate(&list, &self.names);
-        let mut orders = Vec::new();
-        for (node, contact) in (0..).map(NodeId).zip(&mut self.contacts) {
-            let data = |list: &MemberList| list.find(node).map(|member| member.data.into());
-            // While readdressing, the core may adopt an older list before this thread sees it.
-            let differs = self.readdressing || data(&self.located) != data(changes.list());
-            let address = data(&self.located).filter(|_| differs);
-            if core::mem::replace(&mut contact.core_address, address) != address {
-                orders.push(ControlToCore::Locate { node, address });
-            }
-        }
-        orders
+        self.names.set_hosts(changes.addressed().hosts());
+        self.addresses.update(changes, |node, at| self.names.locate(node, at))
     }
 
-    /// A message that repeats what the core already knows about `node`.
-    pub(crate) fn repeat_order(&self, node: NodeId) -> ControlToCore {
-        let address = self.contacts.get(usize::from(node.0)).and_then(|known| known.core_address);
-        ControlToCore::Locate { node, address }
+    /// Follows DNS, and ends a `quorate readdress` once the log has the new addresses. Returns whether an address changed.
+    pub(crate) fn follow(
+        &mut self,
+        now: Nanos,
+        controller: &mut Controller,
+        words: &SharedWords,
+        core: &CoreLink,
+        events: &mut EventSink,
+    ) -> bool {
+        let has_moved = self.resolve(now, controller.members().own(), events);
+        match self.addresses.follow_readdress(controller, words, &core.channels) {
+            Some(ReaddressStep::Send(message)) => core.send(message),
+            Some(ReaddressStep::End(in_use)) => {
+                report_differences(&in_use, controller.members().list(), events);
+                self.remove_marker(events);
+                return true;
+            }
+            None => {}
+        }
+        has_moved
     }
 
     /// Collects and starts lookups. Returns whether an address has changed.
-    pub(crate) fn resolve(&mut self, now: Nanos, own: NodeId, events: &mut EventSink) -> bool {
+    fn resolve(&mut self, now: Nanos, own: NodeId, events: &mut EventSink) -> bool {
         self.names.heard(now, own, self.own_ip);
         let changes = self.names.poll(now);
         for Resolution { node, host, result, rotated } in &changes {
@@ -261,77 +242,38 @@ impl AddressBook {
 
     /// The address of a member's control socket. Its IP is unspecified while unresolved.
     pub(crate) fn control_address(&self, node: NodeId) -> Option<SocketAddr> {
-        let member = self.located.members().find(|member| member.node() == node);
-        member.map(|member| member.control.into())
+        self.addresses.control_address(node)
     }
 
-    /// Records an authenticated control message. Returns false if the message must be ignored
-    /// because DNS does not place the named sender at `from`, or not yet.
-    pub(crate) fn hear(
+    /// Passes an authenticated datagram to the controller, and reports a sender at a wrong address.
+    pub(crate) fn receive(
         &mut self,
         now: Nanos,
-        node: NodeId,
         from: SocketAddr,
+        datagram: &Datagram,
+        controller: &mut Controller,
         events: &mut EventSink,
-    ) -> bool {
-        let expected = self.control_address(node);
-        let Some(contact) = self.contacts.get_mut(usize::from(node.0)) else { return true };
-        self.names.heard(now, node, from.ip());
-        if expected == Some(from) {
-            (contact.heard, contact.misplaced) = (Some(now), None);
-            contact.is_source_reported = false;
-            return true;
+    ) -> Receipt {
+        let node = datagram.sender();
+        if matches!(datagram, Datagram::Election(..)) {
+            self.names.heard(now, node, from.ip());
         }
-        let Some(expected) = expected.filter(|_| self.names.is_named(node)) else { return true };
-        if now.since(*contact.misplaced.get_or_insert(now)) >= MISPLACED_NS {
-            contact.misplaced = Some(Nanos(u64::MAX));
+        let receipt = self.addresses.receive(now, from, datagram, controller);
+        if let Some(expected) = receipt.resolved_elsewhere {
             events.member_misplaced(node, from, expected);
         }
-        false
-    }
-
-    /// Names both addresses, once, if a rejected message of a member came from another IP address
-    /// than the listed one. Beside a member that is heard at its address, the sender is another process.
-    pub(crate) fn report_source(
-        &mut self,
-        now: Nanos,
-        node: NodeId,
-        from: SocketAddr,
-        events: &mut EventSink,
-    ) {
-        if let Some(listed) = self.control_address(node).filter(|at| at.ip() != from.ip())
-            && let Some(contact) = self.contacts.get_mut(usize::from(node.0))
-            && contact.heard.is_none_or(|heard| now.since(heard) >= SILENT_NS)
-            && !core::mem::replace(&mut contact.is_source_reported, true)
-        {
+        if let Some(listed) = receipt.listed_elsewhere {
             events.member_sends_from_elsewhere(node, from, listed);
         }
-    }
-
-    /// Whether `from` may be the address of a named member that DNS has yet to supply. If DNS does
-    /// not follow, [`AddressBook::hear`] reports that. A second sender beside a member that is heard
-    /// at its address is not excused.
-    pub(crate) fn awaits_name(&self, now: Nanos, node: NodeId, from: SocketAddr) -> bool {
-        self.names.is_named(node)
-            && self.control_address(node).is_some_and(|expected| expected != from)
-            && self.heard(node).is_none_or(|heard| now.since(heard) >= SILENT_NS)
+        receipt
     }
 
     /// When a control message of the member last arrived.
     pub(crate) fn heard(&self, node: NodeId) -> Option<Nanos> {
-        self.contacts.get(usize::from(node.0))?.heard
+        self.addresses.heard(node)
     }
 
-    /// Whether the configuration's addresses override the logged ones.
-    pub(crate) const fn is_readdressing(&self) -> bool {
-        self.readdressing
-    }
-
-    /// Ends the override, because a committed member list has the new addresses.
-    pub(crate) fn end_readdressing(&mut self, changes: &mut Changes, events: &mut EventSink) {
-        self.readdressing = false;
-        report_differences(&changes.addressed(), changes.list(), events);
-        changes.set_readdressed(None);
+    fn remove_marker(&self, events: &mut EventSink) {
         let path = self.data_dir.join(READDRESS_MARKER);
         match fs::remove_file(&path).and_then(|()| File::open(&self.data_dir)?.sync_all()) {
             Ok(()) => events.readdressed(),

@@ -2,20 +2,17 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::Value;
 
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
-use crate::node::control::core_link::CoreLink;
 use quorate_admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
 use quorate_admin::protocol::codec::to_json;
 use quorate_admin::telemetry::event_sink::{AuditOutcome, EventSink};
-use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
-use quorate_base::link::{CoreRole, ListInForce, SharedWords, Wake};
-use quorate_base::types::{Commit, Nanos, NodeId, Position};
+use quorate_base::link::{ListInForce, Wake};
+use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::{ChangeProgress, Changes};
 use quorate_control::controller::{Controller, Input};
 use quorate_sdk::config::Settings;
@@ -23,8 +20,6 @@ use quorate_sdk::config::Settings;
 /// The members' addresses.
 pub(crate) struct Membership {
     pub(crate) addresses: AddressBook,
-    /// See [`Membership::has_all_lists`].
-    lists_requested: bool,
     /// The number, the sender and the command of a change that the controller can still refuse.
     asked: Option<(u64, String, String)>,
 }
@@ -39,7 +34,7 @@ impl Membership {
         events: &mut EventSink,
     ) -> Self {
         let addresses = AddressBook::new(settings, logged, changes, wake, events);
-        Self { addresses, lists_requested: false, asked: None }
+        Self { addresses, asked: None }
     }
 
     /// Notes who has asked for the change with this number.
@@ -54,49 +49,6 @@ impl Membership {
         {
             events.audit(&who, &line, AuditOutcome::Refused(&why), "");
         }
-    }
-
-    /// Follows DNS, and ends a `quorate readdress` once the log has the new addresses. Returns whether an address changed.
-    pub(crate) fn follow_addresses(
-        &mut self,
-        now: Nanos,
-        controller: &mut Controller,
-        words: &SharedWords,
-        core: &CoreLink,
-        events: &mut EventSink,
-    ) -> bool {
-        let (own, leader) = (controller.members().own(), controller.view().leader());
-        let mut has_moved = self.addresses.resolve(now, own, events);
-        if self.addresses.is_readdressing() && self.has_all_lists(own, words, core) {
-            let names_supported = controller.member_below(NAMES_LEVEL).is_none();
-            let changes = controller.members_mut();
-            changes.log_addresses(names_supported);
-            let commit = Commit(Position(words.commit.load(Ordering::Acquire)));
-            if changes.is_readdressed(commit, leader) {
-                self.addresses.end_readdressing(changes, events);
-                has_moved = true;
-            }
-        }
-        has_moved
-    }
-
-    /// Whether this thread has seen every member list of earlier terms.
-    ///
-    /// The log holds them all once it reaches into the current term. The core passes a new list on
-    /// before it reads its next message. So once it has read a message that was sent after that
-    /// point, it has passed on every list.
-    fn has_all_lists(&mut self, own: NodeId, words: &SharedWords, core: &CoreLink) -> bool {
-        if self.lists_requested {
-            return core.channels.to_core.is_empty() && core.channels.from_lists.is_empty();
-        }
-        let load = |word: &AtomicU64| word.load(Ordering::Acquire);
-        self.lists_requested = words.role() != CoreRole::Idle
-            && load(&words.last_generation) == load(&words.generation)
-            && load(&words.last_term) == load(&words.term);
-        if self.lists_requested {
-            core.send(self.addresses.repeat_order(own));
-        }
-        false
     }
 
     /// The answer to the admin command `members`.

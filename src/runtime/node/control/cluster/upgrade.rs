@@ -9,7 +9,7 @@ use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::status::Upgrade;
 use quorate_admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 use quorate_base::frame::levels::{
-    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, NEWEST_LEVEL, OUTPUT_LEVEL,
+    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10, NEWEST_LEVEL, OUTPUT_LEVEL,
 };
 use quorate_base::link::{OldClientWords, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
@@ -35,6 +35,7 @@ const ENABLES_AT_LEVEL_8: &str = "session names that outlast their credential, a
     deadlines of commands, notices of overload, a larger event queue, superseded snapshots for \
     `trace`, evidence for the FIX kill switch, and recorded reloads and reports of edges";
 const ENABLES_AT_LEVEL_9: &str = "the corrected rules of dialled FIX sessions";
+const ENABLES_AT_LEVEL_10: &str = "a FIX kill switch that needs a proof for each order";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =
@@ -88,6 +89,7 @@ impl View<'_> {
         let enables = enables.filter(|_| feature_level < LEVEL_6).chain([&ENABLES_AT_LEVEL_7]);
         let enables = enables.filter(|_| feature_level < LEVEL_7).chain([&ENABLES_AT_LEVEL_8]);
         let enables = enables.filter(|_| feature_level < LEVEL_8).chain([&ENABLES_AT_LEVEL_9]);
+        let enables = enables.filter(|_| feature_level < LEVEL_9).chain([&ENABLES_AT_LEVEL_10]);
         let blockers = if is_open { self.blockers(state) } else { Vec::new() };
         answer!(UpgradeStatus {
             node: self.controller.members().own().0,
@@ -235,7 +237,8 @@ const fn release_of(level: u64) -> &'static str {
         LEVEL_6 => "0.1.4",
         LEVEL_7 => "0.1.5",
         LEVEL_8 => "0.1.6",
-        LEVEL_9.. => "0.1.7 or later",
+        LEVEL_9 => "0.1.7",
+        LEVEL_10.. => "0.1.8 or later",
     }
 }
 

@@ -16,6 +16,7 @@ use quorate_admin::protocol::response::KeysInUse;
 use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::status::{self, Counts};
 use quorate_admin::telemetry::event_sink::EventSink;
+use quorate_assembly::key_exchange::KeyStep;
 use quorate_base::frame::levels::ENCRYPTION_LEVEL;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{GroupId, Nanos, NodeId};
@@ -29,7 +30,6 @@ use quorate_sdk::security::key_file::{
 };
 use quorate_transport::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
 use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
-use quorate_transport::auth::rotation::Obstacle;
 
 /// Shortest time between two events about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
@@ -57,9 +57,6 @@ pub(crate) enum KeyError {
     )]
     FeatureLevel,
 }
-
-/// A step of a rotation: the changed keys, or `None` if there is nothing to do.
-pub(crate) type KeyStep<'a> = &'a dyn Fn(&Keyring) -> Result<Option<Keyring>, Obstacle>;
 
 #[derive(Debug)]
 pub(crate) struct KeyHandler {

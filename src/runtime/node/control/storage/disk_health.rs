@@ -15,6 +15,7 @@ pub(crate) fn status(
     watch: &DiskWatch,
     words: &SharedWords,
     activity: &DiskActivity,
+    full_bytes: u64,
 ) -> status::Disk {
     let DiskSample { free_bytes, blocked, .. } = DiskSample::of(words);
     let allocation = activity.allocation();
@@ -29,6 +30,7 @@ pub(crate) fn status(
         write_mode: "pwrite".to_owned(),
         write_mode_reason: Some("this release does not use io_uring".to_owned()),
         io_uring_batches: 0,
+        full_bytes: Some(full_bytes),
     })
 }
 

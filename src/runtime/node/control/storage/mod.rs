@@ -31,6 +31,8 @@ pub(crate) struct NodeStorage {
     pub(crate) recording: RecordingHandler,
     pub(crate) output: OutputHandler,
     pub(crate) activity: Arc<DiskActivity>,
+    /// `disk.full_bytes`.
+    pub(crate) full_bytes: u64,
     /// Reports of the segment allocator.
     pub(crate) allocator: Receiver<AllocatorEvent>,
     /// Write and sync errors of the sync thread.

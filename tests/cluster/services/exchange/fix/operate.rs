@@ -9,7 +9,7 @@ use super::super::EXCHANGE;
 use super::peer::{Peer, connect};
 use super::venue::{PATIENT, REPEATS, Venue, wait_until};
 use super::{LOGON, assert_has, order};
-use crate::group::{Group, STEADY, err, out, quorate};
+use crate::group::{Group, STEADY, err, out, quorate, send_signal};
 
 fn fix(venue: &Venue, node: usize, line: &str) -> Output {
     let arguments: Vec<_> = ["fix"].into_iter().chain(line.split(' ')).collect();
@@ -152,6 +152,25 @@ fn remote_commands_need_their_roles_are_audited_and_show_in_messages_and_metrics
         page.contains("\nquorate_fix_session_next_inbound{identity=\"alice\"} 70\n")
             && page.contains("\nquorate_fix_session_suspended{identity=\"a-long-name\"} 1\n")
     });
+}
+
+#[test]
+fn gateway_answers_a_crowd_of_probes_beside_idle_connections() {
+    let venue = Venue::open(1, &[]);
+    let gateway = venue.gateway(PATIENT, "");
+    // The gateway then finds all connections waiting at once.
+    send_signal(gateway.process.0.id(), "STOP");
+    let _idle: Vec<_> = (0..16).map(|_| connect(&gateway.metrics)).collect();
+    let mut probes: Vec<_> = (0..48).map(|_| connect(&gateway.metrics)).collect();
+    for probe in &mut probes {
+        probe.write_all(b"GET /health HTTP/1.1\r\nHost: gateway\r\n\r\n").unwrap();
+    }
+    send_signal(gateway.process.0.id(), "CONT");
+    for mut probe in probes {
+        let mut response = String::new();
+        probe.read_to_string(&mut response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 "), "{response:?}");
+    }
 }
 
 #[test]

@@ -123,7 +123,7 @@ impl Drop for Venue {
 pub(super) struct Gateway {
     pub(super) process: Process,
     pub(super) address: String,
-    metrics: String,
+    pub(super) metrics: String,
 }
 
 impl Gateway {

@@ -278,6 +278,7 @@ struct World<'a> {
     claim: Request,
     /// The same from feature level 9, if the run will be upgraded.
     upgraded_claim: Option<Request>,
+    upgraded_level: u64,
     /// The type and the time of each message of the firm. The index is its `ClOrdID`.
     sent: Vec<(&'static str, Timestamp)>,
     written: BTreeSet<u64>,
@@ -326,6 +327,7 @@ impl<'a> World<'a> {
             gateways: Vec::new(),
             venue: Venue::new(seed.is_multiple_of(2), habits),
             socket: None,
+            upgraded_level: 9 + seed / 2 % 2,
             upgraded_claim: (seed >= LEVEL_9.start).then(|| acquire.clone()),
             claim: if level == 8 {
                 acquire
@@ -361,10 +363,11 @@ impl<'a> World<'a> {
         self.check()
     }
 
-    /// Switches to level 9. Each connected gateway then states its settings.
+    /// Switches to level 9 or 10. Each connected gateway then states its settings.
     fn finalize(&mut self) {
         let Some(claim) = self.upgraded_claim.take() else { return };
-        self.cluster.apply(|it| it.raise_level(9));
+        let level = self.upgraded_level;
+        self.cluster.apply(move |it| it.raise_level(level));
         for gateway in self.gateways.iter_mut().filter(|it| it.is_alive && it.outlet.is_some()) {
             gateway.commands.push_back(claim.clone());
         }

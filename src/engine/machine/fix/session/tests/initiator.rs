@@ -1,5 +1,6 @@
 //! Cases of a dialled session that the simulation does not reach.
 
+mod level_10;
 mod level_7;
 mod level_8;
 mod level_9;
@@ -18,6 +19,7 @@ use crate::fix::{self, Application, BusinessReject, Message, Notice, Outgoing, S
 use crate::service::IdentityName;
 use crate::testing::Harness;
 use crate::typed::{Cell, Cx, Machine};
+use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::types::{SessionId, Timestamp};
 
 fn venue() -> IdentityName {
@@ -131,11 +133,11 @@ struct Line {
     level_8: Option<VenueTerms>,
 }
 
-fn outgoing(text: &str) -> Outgoing {
+pub(super) fn outgoing(text: &str) -> Outgoing {
     Outgoing { bytes: fix::value::to_buffer((text.replace('|', "\x01"), "\x01")) }
 }
 
-fn message(text: &str) -> Received {
+pub(super) fn message(text: &str) -> Received {
     let mut fields = Fields::default();
     for (tag, value) in text.split('|').filter_map(|field| field.split_once('=')) {
         fields.push(tag.parse().unwrap(), value.as_bytes(), 0, 0);
@@ -150,7 +152,8 @@ impl Line {
     }
 
     fn logged_on_with(level_7: Option<LineTerms>) -> Self {
-        let (cluster, mut terms) = (Harness::new(Firm::default()), Terms::default());
+        let cluster = Harness::at_level(Firm::default(), LEVEL_5);
+        let mut terms = Terms::default();
         terms.policy.resets[0] = Some(cluster.now() + Duration::from_secs(3600));
         let terms = DialTerms {
             terms,

@@ -4,6 +4,7 @@ use core::ops::Deref;
 
 use crate::testing::Harness;
 use crate::typed::Machine;
+use quorate_base::frame::levels::LEVEL_5;
 
 type Entry<M> = Box<dyn Fn(&mut Harness<M>)>;
 
@@ -16,7 +17,7 @@ pub(super) struct Lossy<M> {
 
 impl<M: Machine + Clone + Default + 'static> Lossy<M> {
     pub(super) fn new() -> Self {
-        Self { harness: Harness::new(M::default()), log: Vec::new(), replicated: 0 }
+        Self { harness: Harness::at_level(M::default(), LEVEL_5), log: Vec::new(), replicated: 0 }
     }
 
     pub(super) fn apply<T>(&mut self, entry: impl Fn(&mut Harness<M>) -> T + 'static) -> T {
@@ -32,7 +33,7 @@ impl<M: Machine + Clone + Default + 'static> Lossy<M> {
     pub(super) fn take_over(&mut self, lost: usize) {
         let now = self.harness.now();
         self.log.truncate(self.log.len().saturating_sub(lost).max(self.replicated));
-        self.harness = Harness::new(M::default());
+        self.harness = Harness::at_level(M::default(), LEVEL_5);
         self.log.iter().for_each(|entry| entry(&mut self.harness));
         self.apply(move |harness| harness.advance_to(now).unwrap());
         self.apply(|harness| harness.start_term(true));

@@ -12,6 +12,7 @@ mod lossy;
 mod matrices;
 mod peer;
 mod venue;
+mod venues;
 mod world;
 
 use serde::{Deserialize, Serialize};

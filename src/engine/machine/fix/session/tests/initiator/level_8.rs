@@ -28,7 +28,7 @@ impl Line {
         self.receive(&format!("{text}|34={number}"))
     }
 
-    fn confirm_all(&mut self) {
+    pub(super) fn confirm_all(&mut self) {
         let request = self.request(Request::Confirm);
         let id = request.split_once("112=").unwrap().1.split('|').next().unwrap();
         self.receive_next(&format!("35=0|112={id}"));
@@ -224,8 +224,7 @@ fn connection_from_before_the_upgrade_does_not_hide_a_loss() {
     line.cluster.start_term(true);
     line.redial();
     line.receive_next("35=A");
-    // This limit needs feature level 8, so the harness switches to it.
-    line.cluster.raise_limit("events_max", 600_000);
+    line.cluster.raise_level(8);
     line.operate(Action::Kill);
     line.end_both_orders();
     assert!(line.shown().is_unreconciled && !line.has_succeeded());

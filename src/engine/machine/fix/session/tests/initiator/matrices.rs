@@ -173,11 +173,20 @@ fn cases(steps: &[Step]) -> Vec<Case> {
 
 #[test]
 fn command_succeeds_exactly_when_the_standard_says_that_nothing_can_trade() {
+    assert_all_scenarios_end_rightly(10);
+}
+
+#[test]
+fn rules_of_level_9_pass_the_scenarios_too() {
+    assert_all_scenarios_end_rightly(9);
+}
+
+fn assert_all_scenarios_end_rightly(level: u64) {
     let mut successes = 0;
     let mut faults = std::collections::BTreeMap::new();
     for (name, steps) in scenarios() {
         for case in cases(&steps) {
-            match run(&steps, case, 9) {
+            match run(&steps, case, level) {
                 Ok(has_succeeded) => successes += u32::from(has_succeeded),
                 Err(fault) => _ = faults.insert((name, fault), case),
             }

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::initiator::{Initiator, Kept};
-use super::queue::{Priority, label};
+use super::super::initiator::{Initiator, Kept};
+use super::super::queue::{Priority, label};
 use crate::fix::outlet::is_new_order;
 use crate::fix::tag;
 use crate::fix::wire::find_field;
@@ -19,9 +19,11 @@ const ID_BYTES_MAX: usize = 128;
 const REPLACEMENTS_MAX: usize = 8;
 /// The rest of a longer chain counts as live.
 const LINKS_MAX: usize = 256;
+/// The register takes over the chains of this many ids, so that finalizing an upgrade stays short.
+const INHERITED_MAX: usize = 4096;
 
 crate::state! {
-    pub(super) struct Chains {
+    pub(in crate::fix::session) struct Chains {
         links: Map<(IdentityName, String), Link>,
         /// The same ids, by the number of their last use.
         ids: OrderedMap<(IdentityName, u64), String>,
@@ -45,7 +47,7 @@ fn id_in(fields: &[u8], tag: u32) -> Option<String> {
 
 impl Initiator {
     /// An order leaves the queue. It may be a replace request.
-    pub(super) fn note_transmitted(&mut self, name: IdentityName, fields: &[u8]) {
+    pub(in crate::fix::session) fn chain_transmitted(&mut self, name: IdentityName, fields: &[u8]) {
         if !fields.starts_with(b"35=D\x01")
             && self.has_level_8(name)
             && let Some(original) = id_in(fields, tag::ORIG_CL_ORD_ID)
@@ -59,7 +61,7 @@ impl Initiator {
         }
     }
 
-    pub(super) fn note_given_up(&mut self, name: IdentityName, copy: &Kept) {
+    pub(in crate::fix::session) fn chain_given_up(&mut self, name: IdentityName, copy: &Kept) {
         let fields = &copy.fields.0[..];
         let Some(id) = id_in(fields, tag::CL_ORD_ID).filter(|_| self.has_level_8(name)) else {
             return;
@@ -106,14 +108,43 @@ impl Chains {
         }
     }
 
-    pub(super) fn has_links(&self) -> bool {
+    pub(in crate::fix::session) fn has_links(&self) -> bool {
         !self.links.is_empty()
     }
 
-    pub(super) fn forget(&mut self, name: IdentityName) {
+    pub(in crate::fix::session) fn forget(&mut self, name: IdentityName) {
         while let Some(number) = self.newest(name) {
             self.remove(name, number);
         }
+    }
+
+    /// The ids of the newest orders that have several and may be live, and whether each id is void. Older
+    /// orders come first.
+    pub(super) fn newest_chains(&self, name: IdentityName) -> Vec<Vec<(String, bool)>> {
+        let link = |id: &String| self.links.get(&(name, id.clone()));
+        let newest = self.ids.range((name, 0)..=(name, u64::MAX)).rev().take(INHERITED_MAX);
+        let mut chains = Vec::new();
+        for (id, first) in newest.filter_map(|(_, id)| Some((id, link(id)?))) {
+            let mut ids = vec![(id.clone(), first.is_void)];
+            // A refused replace request may have been followed by further ones.
+            let mut at = 0;
+            while let Some(next) = ids.get(at).and_then(|(id, _)| link(id)) {
+                for other in &next.replacements {
+                    let is_new =
+                        ids.len() < REPLACEMENTS_MAX && ids.iter().all(|it| it.0 != *other);
+                    if is_new && link(other).is_some_and(|it| it.is_void) {
+                        ids.push((other.clone(), true));
+                    }
+                }
+                at += 1;
+            }
+            ids.extend(self.aliases(name, id).into_iter().map(|it| (it, false)));
+            if ids.len() > 1 && ids.iter().any(|(_, is_void)| !is_void) {
+                chains.push(ids);
+            }
+        }
+        chains.reverse();
+        chains
     }
 
     /// The venue has no order under this id.

@@ -1,8 +1,8 @@
 //! Applies a venue's answers to the open cancels of a line, and to the ids of its orders.
 
-use super::initiator::Initiator;
-use super::kill::{ID_TAGS, OpenCancel, subject};
-use super::queue::{Priority, label};
+use super::super::initiator::Initiator;
+use super::super::queue::{Priority, label};
+use super::cancels::{ID_TAGS, OpenCancel, subject};
 use crate::fix::wire::find_field;
 use crate::fix::{Message, OrderNews, tag};
 use crate::service::IdentityName;
@@ -54,7 +54,7 @@ fn changes_scope(subject: &str, answer: Message<'_>) -> bool {
     scopes.is_some_and(|(requested, accepted)| accepted != requested && accepted != "7")
 }
 
-pub(super) fn answers_replace(answer: Message<'_>) -> bool {
+pub(in crate::fix::session) fn answers_replace(answer: Message<'_>) -> bool {
     match answer.kind() {
         "8" => answer.text(tag::EXEC_TYPE) == Some("5"),
         "9" => answer.number(tag::CXL_REJ_RESPONSE_TO) == Some(2),
@@ -68,7 +68,7 @@ impl Initiator {
     }
 
     /// A cancel that names a refused replacement leaves the original order live, unless that has ended.
-    pub(super) fn refuse_original(
+    pub(in crate::fix::session) fn refuse_original(
         &mut self,
         name: IdentityName,
         refusal: Message<'_>,
@@ -91,7 +91,7 @@ impl Initiator {
     }
 
     /// Looks for the answer to an open cancel in a message of the venue.
-    pub(super) fn take_cancel_answer(
+    pub(in crate::fix::session) fn take_cancel_answer(
         &mut self,
         name: IdentityName,
         answer: Message<'_>,
@@ -174,7 +174,11 @@ impl Initiator {
     }
 
     /// Takes what a message of the venue shows about the ids of an order.
-    pub(super) fn follow_chain(&mut self, name: IdentityName, message: Message<'_>) -> Option<()> {
+    pub(in crate::fix::session) fn follow_chain(
+        &mut self,
+        name: IdentityName,
+        message: Message<'_>,
+    ) -> Option<()> {
         let news = self.read(name, message);
         if matches!(message.kind(), "3" | "j") && self.has_level_9(name) {
             return self.void_rejected_replacement(name, message);

@@ -1,15 +1,10 @@
-//! Serves durable log ranges to followers that catch up and to edges.
+//! The rate limit of a node that serves its log and snapshots to members and to edges.
 //!
-//! The rate limit is shared by all readers, and each also gets a multiple of what the log grows by meanwhile.
+//! The limit is shared by all readers, and each also gets a multiple of what the log grows by meanwhile.
 //! They therefore gain on the leader at that rate or more, so a low one is safe under any load.
-
-use std::sync::Arc;
 
 use quorate_base::limits::{LANE_AHEAD_BYTES, LANE_PIECE_BYTES};
 use quorate_base::types::{Nanos, Position};
-use quorate_control::catch_up::{CatchUpAnswer, RangeRequest, Source};
-use quorate_journal::Disk;
-use quorate_journal::segment::files::{LogFiles, gone_below};
 
 /// The burst allowed after a pause, in nanoseconds at the full rate. It is at least one chunk.
 const BURST_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -36,6 +31,7 @@ pub struct Pace<Who> {
 }
 
 impl<Who: PartialEq> Pace<Who> {
+    #[must_use]
     pub fn new(bytes_per_second: u64) -> Self {
         let (bytes_per_second, served) = (bytes_per_second.max(1), Vec::new());
         Self {
@@ -50,6 +46,7 @@ impl<Who: PartialEq> Pace<Who> {
 
     /// A limiter for members, which get twice the growth. The cluster lacks a spare node until one has caught up,
     /// and that then takes no longer than it was away, however fast the log grows.
+    #[must_use]
     pub fn for_members(bytes_per_second: u64) -> Self {
         Self { growth_factor: 2, ..Self::new(bytes_per_second) }
     }
@@ -71,6 +68,7 @@ impl<Who: PartialEq> Pace<Who> {
     }
 
     /// When the next chunk may be sent. Returns `now` if it need not wait.
+    #[must_use]
     pub fn next_at(&self, now: Nanos) -> Nanos {
         let ahead = BURST_NS.max(self.cost_ns(LANE_PIECE_BYTES));
         let at_once = self.saved >= LANE_PIECE_BYTES || self.paid_at.since(now) < ahead;
@@ -90,32 +88,6 @@ impl<Who: PartialEq> Pace<Who> {
         self.served.retain(|(who, _)| *who != to);
         self.served.push((to, now));
     }
-}
-
-/// Reads the part of a requested range that this node may serve. A read error gives an empty
-/// answer. `buffer` is reused, unless its length differs or an earlier answer still holds it.
-pub fn read_range<D: Disk>(
-    disk: &D,
-    segment_bytes: u64,
-    source: Source,
-    range: &RangeRequest,
-    buffer: &mut Arc<[u8]>,
-) -> CatchUpAnswer {
-    let (to, end) = source.serves(range);
-    let (number, from, wanted) = (range.number, range.from, to.since(range.from) as usize);
-    if buffer.len() != wanted {
-        // Unlike an iterator, this is quick without optimisation.
-        *buffer = vec![0; wanted].into();
-    }
-    let read = LogFiles::new(disk, segment_bytes).fill(from, Arc::make_mut(buffer)).unwrap_or(0);
-    let bytes = if read == wanted { Arc::clone(buffer) } else { buffer[..read].into() };
-    if bytes.is_empty()
-        && to > from
-        && let Ok(Some(first)) = gone_below(disk, from)
-    {
-        return CatchUpAnswer::Gone { number, first };
-    }
-    CatchUpAnswer::Bytes { number, from, end, committed: source.committed, bytes }
 }
 
 #[cfg(test)]

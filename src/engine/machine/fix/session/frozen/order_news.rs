@@ -3,7 +3,7 @@
 //! Stored logs replay by these rules, in the session layer and in services. A correction therefore
 //! needs a new function.
 
-use super::{Message, tag};
+use crate::fix::{Message, tag};
 
 const EXPIRE_TIME: u32 = 126;
 const EXPIRE_DATE: u32 = 432;
@@ -13,8 +13,9 @@ const LIST_ORDER_STATUS: u32 = 431;
 
 /// What a message of a venue says about the end of the order, list or quote that it names.
 ///
-/// The kill switch reads answers in this way from feature level 9. The result for a given message
-/// never changes, so a service may base its state on it.
+/// The kill switch reads answers in this way at feature level 9. The result for a given message never
+/// changes, so a service may base its state on it. A new service uses
+/// [`OrderState`](crate::fix::OrderState), because this reading takes some refusals for an end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum OrderNews {

@@ -1,0 +1,11 @@
+//! Checks a command's output directory before the command changes the cluster.
+
+use std::io;
+use std::path::Path;
+
+/// Fails unless files can be created in `dir`, once any missing directories are. It leaves nothing behind.
+pub(crate) fn check_writable(dir: &Path) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    let existing = dir.ancestors().find(|path| path.symlink_metadata().is_ok());
+    tempfile::tempfile_in(existing.unwrap_or(&dir)).map(drop)
+}
