@@ -1,10 +1,11 @@
-/* The C side of closed_loop.py: `closed_loop CLIENT_FILE COMMANDS`.
- * Sends 32-byte commands one at a time, and then prints each latency in nanoseconds. */
+/* The C side of closed_loop.py: `closed_loop CLIENT_FILE COMMANDS [COMMAND]`.
+ * Sends COMMAND, or else 32 zeros, one at a time, and then prints each latency in nanoseconds. */
 #define _POSIX_C_SOURCE 200809L
 #include <inttypes.h>
 #include <quorate.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <time.h>
 
 #define SECOND_NS UINT64_C(1000000000)
@@ -24,8 +25,8 @@ static void check(quorate_status status) {
 }
 
 int main(int argc, char **argv) {
-    if (argc != 3) {
-        fputs("usage: closed_loop CLIENT_FILE COMMANDS\n", stderr);
+    if (argc != 3 && argc != 4) {
+        fputs("usage: closed_loop CLIENT_FILE COMMANDS [COMMAND]\n", stderr);
         return 2;
     }
     size_t count = strtoul(argv[2], NULL, 10);
@@ -36,12 +37,14 @@ int main(int argc, char **argv) {
     check(quorate_config_load(argv[1], &config));
     check(quorate_client_connect(config, &client));
 
-    static const char command[32];
+    static const char zeros[32];
+    const char *command = argc == 4 ? argv[3] : zeros;
+    size_t length = argc == 4 ? strlen(command) : sizeof zeros;
     for (size_t i = 0; i < count; i++) {
         uint64_t start = now_ns();
         quorate_answer answer;
         quorate_status status;
-        while ((status = quorate_client_send(client, command, sizeof command, NULL)) == QUORATE_AGAIN &&
+        while ((status = quorate_client_send(client, command, length, NULL)) == QUORATE_AGAIN &&
                now_ns() - start < TIMEOUT_NS)
             quorate_client_poll(client, SECOND_NS, &answer);
         check(status);

@@ -16,7 +16,7 @@ from conftest import ROOT
 import quorate
 
 PREFIX = Path(os.environ["QUORATE_PREFIX"])
-RELEASES = ["64d6fc3b", "d5a20ae4", "9e3cac74", "801528a2", "0876a41c", "5247e530"]
+RELEASES = ["64d6fc3b", "d5a20ae4", "9e3cac74", "801528a2", "0876a41c", "5247e530", "4e8f9c9e"]
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 

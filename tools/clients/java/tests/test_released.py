@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 COMPAT = Path(__file__).resolve().parents[4] / "tests/compat"
-RELEASES = ["d5a20ae4", "9e3cac74", "801528a2", "0876a41c", "5247e530"]
+RELEASES = ["d5a20ae4", "9e3cac74", "801528a2", "0876a41c", "5247e530", "4e8f9c9e"]
 
 
 def public_api(jar: str) -> set[str]:

@@ -1,1 +1,1 @@
-"""The program `quorate-export`, which copies output streams into PostgreSQL. It has no Python interface."""
+"""The program `quorate-export`, which copies output streams into PostgreSQL or Kafka. It has no Python interface."""

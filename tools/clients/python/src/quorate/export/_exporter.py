@@ -1,21 +1,13 @@
-"""Copies the subscription to all streams into the tables.
+"""Copies the subscription to all streams into a sink.
 
-The database has the only record of the position. After any interruption, the exporter connects to both
+The sink has the only record of the position. After any interruption, the exporter connects to both
 sides again and continues from that record, so it need not know whether its last commit succeeded.
 """
 
-import contextlib
 import ctypes
-import os
-import socket
-import threading
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
-
-import psycopg
 
 from .._batch import Batch
 from .._config import Config, load
@@ -23,38 +15,33 @@ from .._errors import CutError, Error, TooOldError, UnavailableError
 from .._native import check, lib
 from .._subscription import ALL_STREAMS, Subscription
 from ._report import RefusedError, report
-from ._rows import rows
-from ._tables import Progress, Repair, Source, Tables, connection_string, is_outage
+from ._sink import Destination, OutageError, Progress, Repair, Row, Sink, Source
 from ._values import Decoder
 
 _BATCH_MESSAGES = 10_000
 # Without messages, the position is written this often. That is also how an idle exporter notices its successor.
 _IDLE_S = 1
 _RETRY_S = 0.5
-# A server that has stalled still answers the probes of TCP.
-_ANSWER_S = 60
+# How far from the end the search for a cut looks first.
+_FIRST_REACH = 4096
 
 
 @dataclass(frozen=True)
 class Options:
     config: Config
-    database: str
-    schema: str
     start: str | None
     skip_gap: str | None
     discard_from: int | None
     follow: bool
     is_partial: bool
     adopts: bool
-    sets_aside: bool
     patience_s: float
 
 
 class Exporter:
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: Options, destination: Destination) -> None:
         self._options, self._source = options, _source(options.config)
-        self._database = connection_string(options.database)
-        self._has_connected = False
+        self._destination = destination
         # This exporter's number, once it has fenced the earlier ones.
         self._number: int | None = None
         self._failing_since: float | None = None
@@ -67,19 +54,13 @@ class Exporter:
         reported = None
         while True:
             try:
-                with self._connect() as connection:
-                    if self._export(connection):
+                with self._destination.connect() as sink:
+                    if self._export(sink):
                         return
-            except psycopg.errors.UndefinedTable as error:
-                raise RefusedError(
-                    f"a table is gone: {error.diag.message_primary}\nrestore it, or export to another --schema"
-                ) from None
-            except (UnavailableError, psycopg.Error) as error:
-                if isinstance(error, psycopg.Error) and not is_outage(error):
-                    raise
+            except (UnavailableError, OutageError) as error:
                 if self._failing_since is None:
                     self._failing_since, reported = time.monotonic(), None
-                problem = _problem(error)
+                problem = str(error) if isinstance(error, OutageError) else f"the cluster is unavailable: {error}"
                 if time.monotonic() - self._failing_since >= self._options.patience_s:
                     raise Error(f"{problem}\ngiving up after {self._options.patience_s} s") from None
                 if problem != reported:
@@ -87,73 +68,31 @@ class Exporter:
                 reported = problem
                 time.sleep(_RETRY_S)
 
-    def _connect(self) -> psycopg.Connection[Any]:
-        # A server that is up and refuses the first login has a wrong name or password, which waiting does not cure.
-        was_up = not self._has_connected and psycopg.pq.PGconn.ping(self._database.encode()) == psycopg.pq.Ping.OK
-        try:
-            connection = psycopg.connect(self._database, autocommit=True)
-        except psycopg.OperationalError as error:
-            is_full = "too many" in str(error) or "connection slots" in str(error)
-            if was_up and not is_full and psycopg.pq.PGconn.ping(self._database.encode()) == psycopg.pq.Ping.OK:
-                raise Error(f"the database refuses the login: {error}") from None
-            raise
-        self._has_connected = True
-        return connection
-
-    @contextlib.contextmanager
-    def _deadline(self, connection: psycopg.Connection[Any]) -> Iterator[None]:
-        """Breaks the connection if the statements take too long."""
-        seconds, has_expired = min(_ANSWER_S, self._options.patience_s), threading.Event()
-        with socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
-
-            def expire() -> None:
-                has_expired.set()
-                with contextlib.suppress(OSError):
-                    duplicate.shutdown(socket.SHUT_RDWR)
-
-            timer = threading.Timer(seconds, expire)
-            timer.start()
-            try:
-                yield
-            except psycopg.OperationalError:
-                if has_expired.is_set():
-                    raise psycopg.OperationalError(f"it has not answered for {seconds} s") from None
-                raise
-            finally:
-                timer.cancel()
-                timer.join()
-
-    def _export(self, connection: psycopg.Connection[Any]) -> bool:
+    def _export(self, sink: Sink) -> bool:
         """Returns whether the export is complete. Otherwise it must start again from the stored position."""
-        tables = Tables(connection, self._options.schema, self._options.sets_aside)
-        with self._deadline(connection):
-            progress = tables.open()
-        self._check(tables, progress)
+        progress = sink.open()
+        self._check(sink, progress)
         self._committed = None if progress.position is None else _number(progress.position)
-        subscription, batch, repair = self._subscribe(tables, progress.position)
+        subscription, batch, repair = self._subscribe(sink, progress.position)
         with subscription:
             # Only an exporter that can read the cluster replaces one that works.
-            if progress.exporter != self._number:
-                with self._deadline(connection):
-                    claimed = tables.claim(self._source, progress.source)
-                if claimed is None:
-                    return False
-                self._number = claimed.exporter
-                if claimed.position != progress.position:
-                    return False
-                progress = claimed
+            claimed = sink.claim(self._source, progress, self._number)
+            if claimed is None:
+                return False
+            self._number = claimed.exporter
+            if claimed.position != progress.position:
+                return False
+            progress = claimed
             is_first = True
             while True:
                 if batch.position is not None:
                     self._check_complete(progress.position, batch, repair)
-                    new_rows = partial(rows, batch, self._decoder.values(batch)) if len(batch) else None
-                    # Moving the rows after a cut may take any time.
-                    with self._deadline(connection) if repair.discard_from is None else contextlib.nullcontext():
-                        if not tables.append(progress, batch.position, new_rows, repair):
-                            return False
+                    values = self._decoder.values(batch, sink.wording)
+                    if not sink.append(progress, batch.position, batch, values, repair):
+                        return False
                     subscription.commit(_number(batch.position))
                     if is_first:
-                        _report_start(tables, progress, repair)
+                        _report_start(sink, progress, repair)
                     progress, repair, is_first = progress._replace(position=batch.position), Repair(), False
                     self._failing_since = None
                 if not self._options.follow and subscription.is_caught_up:
@@ -163,24 +102,24 @@ class Exporter:
                 except (CutError, TooOldError):
                     return False  # `_subscribe` meets the same error
 
-    def _check(self, tables: Tables, progress: Progress) -> None:
+    def _check(self, sink: Sink, progress: Progress) -> None:
         if self._number is not None and progress.exporter > self._number:
-            raise RefusedError(f"another exporter has taken over {tables.name}, so this one stops")
+            raise RefusedError(f"another exporter has taken over {sink.name}, so this one stops")
         found, own = progress.source, self._source
         if progress.position is None or found == own:
             return
         if found.cluster != own.cluster and not self._options.adopts:
             raise RefusedError(
-                f"cluster {found.cluster} has filled {tables.name}, but the client file is for cluster {own.cluster}\n"
-                "use that cluster's client file, or another --schema\n"
+                f"cluster {found.cluster} has filled {sink.name}, but the client file is for cluster {own.cluster}\n"
+                f"use that cluster's client file, or another {sink.wording.flag}\n"
                 "if this cluster was started from a backup of that one, pass --adopt"
             )
         if found.identity == own.identity:
             return
         raise RefusedError(
-            f"{tables.name} was filled {_reader(found)}, and reading {_reader(own)} could skip streams\n"
-            "use the same credential, or another --schema\n"
-            f"to change it anyway, run: UPDATE {tables.name}.progress SET identity = '{own.identity}'"
+            f"{sink.name} was filled {_reader(found)}, and reading {_reader(own)} could skip streams\n"
+            f"use the same credential, or another {sink.wording.flag}"
+            + sink.wording.other_identity.format(name=sink.name, identity=own.identity)
         )
 
     def _check_complete(self, stored: str | None, batch: Batch, repair: Repair) -> None:
@@ -202,7 +141,7 @@ class Exporter:
                 f"run `quorate identity grant {self._source.identity} --all`, or pass --partial to leave them out"
             )
 
-    def _subscribe(self, tables: Tables, stored: str | None) -> tuple[Subscription, Batch, Repair]:
+    def _subscribe(self, sink: Sink, stored: str | None) -> tuple[Subscription, Batch, Repair]:
         """Returns a subscription that a node has accepted, its first batch, and what the operator has allowed."""
         options = self._options
         if stored is None:
@@ -219,16 +158,16 @@ class Exporter:
             try:
                 return *self._first_batch(after=stored), Repair()
             except CutError as cut:
-                possible = self._first_lost(tables, cut, following - 1)
+                possible = self._first_lost(sink, cut, following - 1)
                 # The node may only have been unable to tell that nothing is lost.
                 if possible.start < following:
                     if options.discard_from is None or options.discard_from not in possible:
                         if options.adopts and possible == range(1, 2):
                             raise RefusedError(
-                                f"this cluster shares no message with {tables.name}\n"
-                                "check the client file, or export to another --schema"
+                                f"this cluster shares no message with {sink.name}\n"
+                                f"check the client file, or export to another {sink.wording.flag}"
                             ) from None
-                        raise _cut(tables, possible) from None
+                        raise _cut(sink, possible) from None
                     following = discard_from = options.discard_from
                 return *self._first_batch(start=following, generation=cut.generation), Repair(discard_from)
         except TooOldError as gap:
@@ -245,7 +184,7 @@ class Exporter:
             end = batch.overall_numbers[0] if len(batch) else _number(batch.position or stored) + 1
         return subscription, batch, Repair(discard_from, range(following, end))
 
-    def _first_lost(self, tables: Tables, cut: CutError, stored: int) -> range:
+    def _first_lost(self, sink: Sink, cut: CutError, stored: int) -> range:
         """The overall numbers of which one is the first that the cluster has lost.
 
         A node knows nothing of a history that a restore has undone, and then reports too early a cut. But a
@@ -258,19 +197,23 @@ class Exporter:
         shared = cut.start - 1
         low = max(shared, deleted)
         high = end
+        reach = _FIRST_REACH
         while low < high:
-            middle = (low + high) // 2 + 1
-            row = tables.first_row(middle, high)
-            found = row and self._peek(start=row[0], generation=cut.generation)
-            if (
-                row
-                and found
-                and row == (found.overall_numbers[0], found.sequences[0], found.timestamps_ns[0], found.data[0])
-            ):
-                shared = low = row[0]
+            # Most cuts are near the end, and a topic is read backwards from there.
+            middle = max((low + high) // 2, high - reach) + 1
+            reach *= 2
+            row = sink.first_row(middle, high)
+            if row and row == self._row_in_cluster(sink, row.overall_number, cut.generation):
+                shared = low = row.overall_number
             else:
                 high = middle - 1
-        return range(shared + 1, low + 2)
+        return range(shared + 1, low + 2 + sink.expired(low + 1, end))
+
+    def _row_in_cluster(self, sink: Sink, number: int, generation: int) -> Row | None:
+        found = self._peek(start=number, generation=generation)
+        if not found:
+            return None
+        return Row(found.overall_numbers[0], found.sequences[0], found.timestamps_ns[0], sink.fingerprint(found.data[0]))
 
     def _peek(self, **start: Any) -> Batch:
         subscription, batch = self._first_batch(**start)
@@ -287,12 +230,6 @@ class Exporter:
             batch = subscription.receive_batch(0 if is_accepted else 0.1, _BATCH_MESSAGES)
             if batch.position is not None and (is_accepted or len(batch)):
                 return subscription, batch
-
-
-def _problem(error: Exception) -> str:
-    if isinstance(error, psycopg.errors.LockNotAvailable):
-        return "another session of the database holds a lock on the exporter's tables"
-    return f"the {'cluster' if isinstance(error, Error) else 'database'} is unavailable: {error}"
 
 
 def _source(config: Config) -> Source:
@@ -315,27 +252,25 @@ def _reader(source: Source) -> str:
     return f"as {source.identity}" if source.identity else "without a credential"
 
 
-def _report_start(tables: Tables, before: Progress, repair: Repair) -> None:
+def _report_start(sink: Sink, before: Progress, repair: Repair) -> None:
     if repair.discard_from is not None:
-        report(f"moved the rows from overall number {repair.discard_from} on to {tables.name}.discarded")
+        report(sink.wording.discarded.format(name=sink.name, first=repair.discard_from))
     if gap := repair.gap:
-        report(f"skipped the overall numbers {gap[0]} to {gap[-1]}, and recorded that in {tables.name}.gaps")
-    report(f"copying to {tables.name}.messages as exporter {before.exporter}")
+        report(f"skipped the overall numbers {gap[0]} to {gap[-1]}, and recorded that in {sink.wording.gaps}")
+    report(f"copying to {sink.wording.messages} as exporter {before.exporter}")
 
 
-def _cut(tables: Tables, cut: range) -> RefusedError:
+def _cut(sink: Sink, cut: range) -> RefusedError:
     if len(cut) > 1:
         return RefusedError(
             f"stopped at a cut: the first lost message has an overall number from {cut.start} to {cut[-1]}, "
-            "and the cluster no longer has the messages to compare\n"
-            "find the first row whose `entry` is after the last one that the recovery has kept, "
-            "and run again with its overall number as --discard-from"
+            f"and {sink.wording.uncertain_cut}"
         )
     return RefusedError(
         f"stopped at a cut: the cluster may have lost the messages from overall number {cut.start} on\n"
-        f"rows of those messages in {tables.name}.messages: {tables.count_from(cut.start)}\n"
+        f"{sink.wording.row}s of those messages in {sink.wording.messages}: {sink.count_from(cut.start)}\n"
         f"undo what was done with them, and then run again with --discard-from {cut.start}, "
-        f"which moves them to {tables.name}.discarded"
+        f"which {sink.wording.discards.format(name=sink.name)}"
     )
 
 

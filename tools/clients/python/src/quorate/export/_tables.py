@@ -6,7 +6,7 @@ raises that number. Each transaction first updates the row, and only if both are
 
 import os
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, NamedTuple
+from typing import Any
 
 import psycopg
 from psycopg import sql
@@ -15,6 +15,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from .._errors import InvalidError
 from ._report import RefusedError, report
 from ._rows import COLUMNS, FORMAT, pieces
+from ._sink import Progress, Repair, Source
 
 _APPLICATION = "quorate-export"
 # Without these, a connection to a host that has vanished waits for hours.
@@ -95,26 +96,6 @@ def is_outage(error: psycopg.Error) -> bool:
 
 def _blames_row(error: psycopg.Error) -> bool:
     return error.sqlstate is not None and not error.sqlstate.startswith(_OUTAGES + _MISTAKES)
-
-
-class Source(NamedTuple):
-    """Decides which messages a subscription gets. `identity` is empty without a credential."""
-
-    cluster: str
-    identity: str
-
-
-class Progress(NamedTuple):
-    source: Source
-    exporter: int
-    position: str | None
-
-
-class Repair(NamedTuple):
-    """What a batch changes besides its own rows, after a cut or a gap."""
-
-    discard_from: int | None = None
-    gap: range = range(0)
 
 
 def connection_string(database: str) -> str:

@@ -1,9 +1,10 @@
-"""Decodes the messages by the schema that the log has recorded, and reports those that stay NULL."""
+"""Decodes the messages by the schema that the log has recorded, and reports those that it does not describe."""
 
 import time
 
 from .._batch import Batch
 from ._report import report
+from ._sink import Wording
 
 # The node that sends the schema may lag behind the one that has sent the message.
 _LAG_S = 3
@@ -23,7 +24,7 @@ class Decoder:
         self._is_typed = True
         self._reported: set[str] = set()
 
-    def values(self, batch: Batch) -> list[bytes | None]:
+    def values(self, batch: Batch, wording: Wording) -> list[bytes | None]:
         values = batch.json()
         deadline = time.monotonic() + _LAG_S
         while self._is_typed and None in values:
@@ -31,7 +32,7 @@ class Decoder:
             declared = batch._schema._refresh()
             if declared is None:
                 self._is_typed = False
-                report("the service has no schema, so `value` is NULL in every row")
+                report(f"the service has no schema, so {wording.untyped} in every {wording.row}")
                 break
             values = batch.json()
             failed: dict[str, list[int]] = {}
@@ -39,18 +40,20 @@ class Decoder:
                 if value is None:
                     failed.setdefault(_declaration(stream, declared), []).append(number)
             if time.monotonic() >= deadline or not (failed.keys() & declared) - self._reported:
-                self._report(failed, declared)
+                self._report(failed, declared, wording)
                 break
             time.sleep(_RETRY_S)
         return values
 
-    def _report(self, failed: dict[str, list[int]], declared: set[str]) -> None:
+    def _report(self, failed: dict[str, list[int]], declared: set[str], wording: Wording) -> None:
         for stream, numbers in failed.items():
             if stream in declared:
                 report(
                     f"warning: the recorded type of {stream} does not decode {len(numbers)} of its messages with the "
-                    f"overall numbers {numbers[0]} to {numbers[-1]}; their `value` is NULL, and `data` has the bytes"
+                    f"overall numbers {numbers[0]} to {numbers[-1]}; {wording.undecoded}"
                 )
             elif stream not in self._reported:
-                report(f"the service declares no type for {stream}, so `value` is NULL from overall number {numbers[0]} on")
+                report(
+                    f"the service declares no type for {stream}, so {wording.untyped} from overall number {numbers[0]} on"
+                )
             self._reported.add(stream)

@@ -1,0 +1,119 @@
+//! What the callers of one identity share: its credential, its sessions and its quotas.
+
+use std::sync::Arc;
+
+use quorate_base::frame::output::IdentityName;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::shared::SharedGateway;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+
+use crate::metrics::Gauge;
+use crate::options::ServeOptions;
+use crate::problem::{Kind, Problem};
+use crate::sessions::SessionTable;
+use crate::single::SharedSession;
+
+const REQUESTS_MAX: usize = 1024;
+const LOGINS_MAX: usize = 8;
+
+#[derive(Clone, Copy)]
+pub struct Limits {
+    sessions: usize,
+    streams: usize,
+    subscriptions: usize,
+}
+
+impl Limits {
+    pub fn of(options: &ServeOptions) -> Self {
+        Self {
+            sessions: options.sessions_max,
+            streams: options.streams_max,
+            subscriptions: options.subscriptions_max,
+        }
+    }
+}
+
+pub struct Identity {
+    /// `None` for the anonymous callers.
+    pub name: Option<IdentityName>,
+    pub config: ClientConfig,
+    pub channel: SharedGateway,
+    pub sessions: SessionTable,
+    pub shared: SharedSession,
+    pub requests: Quota,
+    pub streams: Quota,
+    pub subscriptions: Quota,
+    /// For subscriptions that end right after their login, while `subscriptions` is used up.
+    pub logins: Quota,
+    /// Signals that the nodes answer, but have not accepted one of those logins.
+    pub login_refused: Notify,
+    /// For ending the sessions whose ids no caller has received.
+    pub endings: Quota,
+    /// The callers that read a public stream from a shared subscription, which does not notice their revocation.
+    pub shared_readers: Gauge,
+    is_withdrawn: watch::Sender<bool>,
+}
+
+impl Identity {
+    pub fn new(
+        name: Option<IdentityName>,
+        config: ClientConfig,
+        channel: SharedGateway,
+        limits: Limits,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            name,
+            shared: SharedSession::new(config.clone(), channel.clone()),
+            config,
+            channel,
+            sessions: SessionTable::new(limits.sessions),
+            requests: Quota::new(REQUESTS_MAX, "requests in progress"),
+            streams: Quota::new(limits.streams, "streams (--streams-max)"),
+            subscriptions: Quota::new(limits.subscriptions, "subscriptions (--subscriptions-max)"),
+            logins: Quota::new(LOGINS_MAX, "logins"),
+            login_refused: Notify::new(),
+            endings: Quota::new(limits.sessions, "endings"),
+            shared_readers: Gauge::default(),
+            is_withdrawn: watch::Sender::new(false),
+        })
+    }
+
+    /// Ends its streams, because its credential is no longer valid. Later requests get a new `Identity`.
+    pub fn withdraw(&self) {
+        self.is_withdrawn.send_replace(true);
+    }
+
+    pub fn is_withdrawn(&self) -> bool {
+        *self.is_withdrawn.borrow()
+    }
+
+    pub async fn withdrawn(&self) {
+        // It cannot fail, because `self` has the sender.
+        let _ = self.is_withdrawn.subscribe().wait_for(|it| *it).await;
+    }
+}
+
+/// A limit on what one identity uses at a time.
+pub struct Quota {
+    free: Arc<Semaphore>,
+    limit: usize,
+    noun: &'static str,
+}
+
+impl Quota {
+    fn new(limit: usize, noun: &'static str) -> Self {
+        Self { free: Arc::new(Semaphore::new(limit)), limit, noun }
+    }
+
+    pub fn try_take(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.free).try_acquire_owned().map_err(|_| {
+            let Self { limit, noun, .. } = self;
+            Kind::Limit.because(format!("this identity has reached its limit of {limit} {noun}"))
+        })
+    }
+
+    /// Waits in order of arrival.
+    pub async fn take(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.free).acquire_owned().await.expect("the semaphore is never closed")
+    }
+}

@@ -1,0 +1,79 @@
+//! Commands without a number, and queries. All those of one identity share a session.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use quorate_base::types::Timestamp;
+use quorate_sdk::client::file::ClientConfig;
+use quorate_sdk::client::shared::{Client, Operation, Pending, SharedGateway};
+use tokio::time::Instant;
+
+use crate::attempts::{Attempts, Failure, Verdict, decide, finish, unknown_outcome, until};
+use crate::lock;
+use crate::problem::{Kind, Problem};
+
+pub struct SharedSession {
+    config: ClientConfig,
+    channel: SharedGateway,
+    /// With the time of its last use. When its session ends, its next request opens another.
+    client: Mutex<Option<(Client, Instant)>>,
+}
+
+impl SharedSession {
+    pub fn new(config: ClientConfig, channel: SharedGateway) -> Self {
+        Self { config, channel, client: Mutex::default() }
+    }
+
+    fn client(&self) -> Client {
+        let mut slot = lock(&self.client);
+        let usable = slot.take().map(|(client, _)| client).filter(|it| it.stop_cause().is_none());
+        let client = usable.unwrap_or_else(|| self.channel.unconnected(self.config.clone()));
+        *slot = Some((client.clone(), Instant::now()));
+        client
+    }
+
+    pub fn close_if_idle(&self, idle: Duration) {
+        lock(&self.client).take_if(|(_, used_at)| used_at.elapsed() >= idle);
+    }
+
+    /// Starts to close the session, if one may be open.
+    pub fn close(&self) -> Option<Pending<()>> {
+        lock(&self.client).take().map(|(client, _)| client.close())
+    }
+
+    pub async fn command(
+        &self,
+        command: &[u8],
+        expires: Option<Timestamp>,
+        deadline: Instant,
+    ) -> Result<Verdict, Problem> {
+        let mut attempts = Attempts::new(deadline);
+        loop {
+            let client = self.client();
+            let client = expires.map(|time| client.with_deadline(time)).unwrap_or(client);
+            match decide(&client, Operation::Command(command.to_vec()), deadline).await {
+                Ok(verdict) => return Ok(verdict),
+                // Another attempt would be another command.
+                Err(Failure::Unknown) => return Err(unknown_outcome()),
+                Err(failure) => attempts.note(failure)?,
+            }
+        }
+    }
+
+    pub async fn query(&self, query: &[u8], deadline: Instant) -> Result<Verdict, Problem> {
+        let mut attempts = Attempts::new(deadline);
+        loop {
+            match decide(&self.client(), Operation::Query(query.to_vec()), deadline).await {
+                Ok(verdict) => return Ok(verdict),
+                Err(failure) => attempts.note(failure.harmless())?,
+            }
+        }
+    }
+
+    /// Whether the leader refuses the credential. A revocation ends the session, so this sends nothing
+    /// while that is open.
+    pub async fn is_revoked(&self, deadline: Instant) -> bool {
+        let opened = finish(until(&self.client(), deadline).request(Operation::Open)).await;
+        matches!(opened, Err(Failure::Final(problem)) if problem.kind == Kind::Revoked)
+    }
+}

@@ -1,0 +1,104 @@
+"""The records of the topic and of its progress topic."""
+
+import json
+import re
+import zlib
+from collections.abc import Iterator
+
+from confluent_kafka import Message
+
+from .._batch import Batch
+from ._sink import Progress, Repair, Row, Source
+
+PROGRESS_KEY = "progress"
+# More than a record's key, headers and framing take, with the header of its batch.
+OVERHEAD_BYTES = 512
+_VERSION = 1
+_MESSAGE_KINDS = (b"json", b"bytes", b"refused")
+
+Headers = list[tuple[str, str | bytes | None]]
+# The key, the value and the headers.
+Record = tuple[str | None, bytes | None, Headers]
+
+
+def checksum(data: bytes) -> bytes:
+    return b"%08x" % zlib.crc32(data)
+
+
+def messages(batch: Batch, values: list[bytes | None], refused: set[int]) -> Iterator[Record]:
+    """The messages whose overall numbers are in `refused` get no value."""
+    columns = zip(
+        batch.streams,
+        batch.overall_numbers,
+        batch.numbers,
+        batch.sequences,
+        batch.timestamps_ns,
+        batch.data,
+        values,
+        strict=True,
+    )
+    for stream, overall_number, number, entry, timestamp_ns, data, value in columns:
+        kind = b"json"
+        if overall_number in refused:
+            kind = b"refused"
+            value = None
+        elif value is None:
+            kind = b"bytes"
+            value = data
+        headers: Headers = [
+            ("kind", kind),
+            ("overall_number", b"%d" % overall_number),
+            ("number", b"%d" % number),
+            ("entry", b"%d" % entry),
+            ("timestamp_ns", b"%d" % timestamp_ns),
+            ("crc32", checksum(data)),
+        ]
+        yield stream, value, headers
+
+
+def notices(repair: Repair) -> Iterator[Record]:
+    """The cut comes first, because a gap starts at the number that it has freed."""
+    if repair.discard_from is not None:
+        yield _notice("cut", overall_number=repair.discard_from)
+    if gap := repair.gap:
+        yield _notice("gap", overall_number=gap[0], last_overall_number=gap[-1])
+
+
+def _notice(kind: str, **numbers: int) -> Record:
+    headers: Headers = [("kind", kind), *((name, str(number)) for name, number in numbers.items())]
+    return None, json.dumps({"kind": kind, **numbers}).encode(), headers
+
+
+def parse(record: Message) -> Row | int | None:
+    """Returns a message's row, or the number of a cut. A gap, or a record that another program has written, is None."""
+    headers = {name: value for name, value in dict(record.headers() or []).items() if isinstance(value, bytes)}
+    try:
+        number = int(headers["overall_number"])
+        if headers["kind"] in _MESSAGE_KINDS:
+            return Row(number, int(headers["entry"]), int(headers["timestamp_ns"]), headers["crc32"])
+        return number if headers["kind"] == b"cut" else None
+    except (KeyError, ValueError):
+        return None
+
+
+def encode_progress(progress: Progress) -> bytes:
+    fields = {"version": _VERSION, **progress.source._asdict(), "exporter": progress.exporter, "position": progress.position}
+    return json.dumps(fields).encode()
+
+
+def decode_progress(value: bytes | None) -> Progress | None:
+    """Returns None unless this version of the exporter could have written the value."""
+    try:
+        fields = json.loads(value or b"")
+    except (ValueError, RecursionError):
+        return None
+    match fields:
+        case {
+            "version": version,
+            "cluster": str(cluster),
+            "identity": str(identity),
+            "exporter": int(exporter),
+            "position": str() | None as position,
+        } if version == _VERSION and (position is None or re.fullmatch(r"\*:[0-9]{1,20}:[0-9a-f]+", position)):
+            return Progress(Source(cluster, identity), exporter, position)
+    return None

@@ -1,0 +1,186 @@
+"""Two gateways behind the guide's nginx, with callers that repeat and duplicate their requests while processes fail."""
+
+import contextlib
+import json
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+from conftest import code_blocks, eventually
+from http_support import GUIDE, Session, events, paused, problem, start_cluster, start_gateway, transfer
+
+from cluster import PATIENCE_S
+from http_gateway import BROKEN
+
+BALANCE = 10**18
+SENDERS = 4
+COMMANDS_BETWEEN_FAULTS = 3
+
+
+@contextlib.contextmanager
+def nginx(directory, port, gateways):
+    (site,) = code_blocks(GUIDE, "nginx")
+    changes = {
+        "listen 443 ssl": f"listen 127.0.0.1:{port}",
+        "ssl_certificate": "# ",
+        # A paused gateway then holds a request for a short time, and is tried again at once.
+        "proxy_read_timeout 15s": "proxy_read_timeout 2s",
+        **{f":{8080 + n};": f":{gateway.port} max_fails=0;" for n, gateway in enumerate(gateways)},
+    }
+    for old, new in changes.items():
+        assert old in site
+        site = site.replace(old, new)
+    folders = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    main = "daemon off; master_process off; pid nginx.pid; events {}"
+    (directory / "nginx.conf").write_text(f"{main} http {{ access_log off; {folders}\n{site} }}")
+    with subprocess.Popen(["/usr/sbin/nginx", "-p", directory, "-c", "nginx.conf", "-e", "nginx.log"]) as process:
+        try:
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            process.kill()
+
+
+class Sender:
+    """Transfers the amounts 1, 2, 3 and so on, so that each reply proves which commands came before it."""
+
+    def __init__(self, caller, target, bypasses):
+        self.session = Session(caller)
+        self.source = self.session.account(BALANCE)
+        self.target = target
+        self.bypasses = bypasses
+        self.sent = 0
+
+    def reply(self, amount):
+        return str(BALANCE - amount * (amount + 1) // 2)
+
+    def run(self, stop):
+        with ThreadPoolExecutor(8) as pool:
+            duplicates = []
+            while not stop.wait(0.02):
+                amount = self.sent + 1
+                command = transfer(self.source, self.target, amount)
+                if amount % 3 != 0:
+                    duplicates.append(pool.submit(self.duplicate, self.session.next, amount, command))
+                assert self.session.execute(command) == self.reply(amount)
+                if amount % 3 == 0:
+                    assert self.session.put(self.session.next - 1, command).json == self.reply(amount)
+                self.sent = amount
+        return sum(duplicate.result() for duplicate in duplicates)
+
+    def duplicate(self, number, amount, command):
+        """Races the original past nginx, and returns whether it got the reply. It may come after later commands."""
+        try:
+            response = self.bypasses[amount % 2].once("PUT", f"{self.session.path}/commands/{number}", command)
+        except BROKEN:
+            return False
+        if response.status == 200:
+            assert response.json == self.reply(amount)
+        else:
+            assert response.must_repeat or problem(response) == "410 reply-gone reconcile used"
+        return response.status == 200
+
+
+class Follower:
+    def __init__(self, caller):
+        self.caller = caller
+        self.messages = []
+
+    def run(self, stop):
+        resume = {}
+        while not stop.wait(0.1):
+            with (
+                contextlib.suppress(*BROKEN),
+                self.caller.open("GET", "/streams/paid?start=oldest", None, resume) as response,
+            ):
+                if response.status in (502, 503, 504):
+                    continue
+                for kind, position, data in events(response):
+                    if kind == "problem":
+                        assert data["action"] == "repeat", data
+                        break
+                    resume = {"Last-Event-ID": position}
+                    if kind == "message":
+                        self.messages.append((int(data["number"]), {key: int(n) for key, n in data["message"].items()}))
+
+
+def inject_faults(cluster, gateways, advance):
+    def kill_gateway(gateway):
+        gateway.kill()
+        advance()
+        gateway.start()
+
+    def pause(process):
+        with paused(process):
+            advance()
+
+    def kill_leader():
+        leader = cluster.leader()
+        cluster.kill(leader)
+        advance()
+        cluster.restart(leader)
+        cluster.wait_until_synced(leader)
+
+    advance()
+    for gateway in gateways:
+        kill_gateway(gateway)
+        kill_leader()
+    pause(cluster.processes[cluster.leader()])
+    for gateway in gateways:
+        advance()
+        pause(gateway.process)
+    # The takeovers of a dead gateway's sessions meet an election.
+    gateways[0].kill()
+    kill_leader()
+    gateways[0].start()
+    advance()
+
+
+def printed(cluster, key, *arguments):
+    lines = cluster.run(*arguments, "--no-follow", "--json", node=cluster.leader()).splitlines()
+    return [json.loads(line)[key] for line in lines]
+
+
+def test_each_command_applies_once_and_streams_stay_whole(tmp_path):
+    stop_sending = threading.Event()
+    stop_following = threading.Event()
+    with contextlib.ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor(SENDERS + 2))
+        stack.callback(stop_following.set)
+        cluster = stack.enter_context(start_cluster("payments", tmp_path))
+        gateways = [stack.enter_context(start_gateway(cluster, port=cluster.port + 20 + n)) for n in range(2)]
+        bypasses = [gateway.caller("alice") for gateway in gateways]
+        caller = replace(bypasses[0], url=stack.enter_context(nginx(tmp_path, cluster.port + 22, gateways)))
+        stack.callback(stop_sending.set)
+        assert caller.call("GET", "/metrics").status == 403
+
+        target = Session(caller).account(0)
+        senders = [Sender(caller, target, bypasses) for _ in range(SENDERS)]
+        followers = [Follower(caller) for _ in range(2)]
+        sending = [pool.submit(sender.run, stop_sending) for sender in senders]
+        reading = [pool.submit(follower.run, stop_following) for follower in followers]
+
+        def raise_failures():
+            for future in sending + reading:
+                if future.done():
+                    future.result()
+
+        def wait_until(condition):
+            eventually(lambda: raise_failures() or condition())
+
+        def advance():
+            goals = [sender.sent + COMMANDS_BETWEEN_FAULTS for sender in senders]
+            wait_until(lambda: all(sender.sent >= goal for sender, goal in zip(senders, goals, strict=True)))
+
+        inject_faults(cluster, gateways, advance)
+        stop_sending.set()
+        assert sum(future.result(4 * PATIENCE_S) for future in sending) > 0, "no duplicate was answered"
+
+        # The node's own command line reads the log and the stream, independently of the gateway.
+        logged = [json.loads(text)["Transfer"] for text in printed(cluster, "command", "tail") if "Transfer" in (text or "")]
+        for sender in senders:
+            assert [one["amount"] for one in logged if one["from"] == sender.source] == list(range(1, sender.sent + 1))
+        wait_until(lambda: all(len(follower.messages) >= len(logged) for follower in followers))
+        assert printed(cluster, "value", "subscribe", "--stream=paid", "--from=1") == logged
+        for follower in followers:
+            assert follower.messages == list(enumerate(logged, 1))
