@@ -127,7 +127,8 @@ fn capture(group: &mut Group) -> [Vec<Vec<u8>>; 2] {
     let sender = group.nodes[0].settings.own().clone();
     let captured = [(&ears[0], sender.data), (&ears[1], sender.control)].map(|(ear, from)| {
         let mut captured = Vec::new();
-        let mut buffer = [0; 2048];
+        // The probes of a path are large, and one that is cut short has a wrong tag.
+        let mut buffer = vec![0; usize::from(u16::MAX)];
         // Control threads speak to all members all the time; a core says little to one who does not answer.
         let deadline = Instant::now() + Duration::from_secs(2);
         ear.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
