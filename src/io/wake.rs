@@ -9,8 +9,10 @@
 use core::ptr::{null, null_mut};
 use core::sync::atomic::{AtomicBool, Ordering, fence};
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
+
+use rustix::event::{EventfdFlags, eventfd};
 
 use quorate_base::types::Nanos;
 
@@ -49,13 +51,7 @@ pub enum Woke {
 /// # Errors
 /// The eventfd cannot be created, usually because no file descriptor is free.
 pub fn parking() -> io::Result<(Parker, Waker)> {
-    // SAFETY: takes numbers only.
-    let event = unsafe { libc::eventfd(0, libc::EFD_NONBLOCK | libc::EFD_CLOEXEC) };
-    if event < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: just opened, and nobody else has it.
-    let event = unsafe { OwnedFd::from_raw_fd(event) };
+    let event = eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?;
     let bell = Arc::new(Bell { event, parked: AtomicBool::new(false) });
     Ok((Parker(Arc::clone(&bell)), Waker(bell)))
 }

@@ -1,11 +1,13 @@
 //! The data directory of a node: files written and synced explicitly, one owner at a time.
 
+use core::num::NonZeroU64;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 
 use super::file_system::{free_inodes, is_in_memory, overwrite_in_place};
 use super::host_files::is_host_file;
@@ -327,25 +329,20 @@ impl DurableFile for DiskFile {
         u64::try_from(since_epoch.as_nanos()).ok().filter(|&nanos| nanos != 0)
     }
 
-    #[allow(unsafe_code)] // a call that the standard library does not have
     fn reserve(&mut self, length: u64) -> bool {
         let in_pieces = background::is_entered() && is_in_memory(&self.file);
         let piece = if in_pieces { RESERVE_BYTES } else { length.max(1) };
         (0..length).step_by(piece as usize).all(|at| {
             background::give_way();
-            let (at, bytes) = (at.cast_signed(), piece.min(length - at).cast_signed());
-            // SAFETY: takes numbers only, and the descriptor is open.
-            unsafe { libc::fallocate(self.file.as_raw_fd(), 0, at, bytes) == 0 }
+            fallocate(&self.file, FallocateFlags::empty(), at, piece.min(length - at)).is_ok()
         })
     }
 
-    #[allow(unsafe_code)] // a call that the standard library does not have
     fn drop_cached(&self, offset: u64, length: u64) {
-        // To the kernel, a length of 0 means the rest of the file.
-        if let (Ok(at), Ok(bytes @ 1..)) = (i64::try_from(offset), i64::try_from(length)) {
-            let file = self.file.as_raw_fd();
-            // SAFETY: takes numbers only, and the descriptor is open. Unwritten pages are kept.
-            unsafe { libc::posix_fadvise(file, at, bytes, libc::POSIX_FADV_DONTNEED) };
+        // To the kernel, no length means the rest of the file.
+        if let length @ Some(_) = NonZeroU64::new(length) {
+            // Unwritten pages are kept. After a failure, the next read may come from the cache.
+            let _ = fadvise(&self.file, offset, length, Advice::DontNeed);
         }
     }
 

@@ -8,16 +8,17 @@
 //! component has no effect.
 //!
 //! Until [`guard`] is called, every function behaves like that of the standard library.
-#![allow(unsafe_code)] // system calls that the standard library does not have
 
-use std::ffi::{CString, OsStr, OsString};
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsRawFd, FromRawFd};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use rustix::fs::{CWD, Mode, OFlags, openat, readlinkat};
 
 use super::node_users::NodeUsers;
 use super::ownership::ROOT;
@@ -230,13 +231,13 @@ impl Guard {
         // A command without a configuration learns the node's user here, before it meets a link
         // in the data directory or in the hot tier that the directory names.
         self.node_users().add_if_data(&name_of(&directory));
-        let next = locate(Some(&directory), name, libc::O_NOFOLLOW)?;
+        let next = locate(Some(&directory), name, OFlags::NOFOLLOW)?;
         let found = next.metadata()?;
         if !found.is_symlink() {
             return Ok(next);
         }
         if found.dev() == self.proc_device {
-            return locate(Some(&directory), name, 0);
+            return locate(Some(&directory), name, OFlags::empty());
         }
         followed.owners.push(found.uid());
         if followed.owners.len() > LINKS_MAX {
@@ -253,7 +254,7 @@ impl Guard {
 }
 
 fn start_of(path: &Path) -> io::Result<File> {
-    locate(None, OsStr::new(if path.is_absolute() { "/" } else { "." }), 0)
+    locate(None, OsStr::new(if path.is_absolute() { "/" } else { "." }), OFlags::empty())
 }
 
 /// Whether the mode of `file` lets the owner of `link` read it.
@@ -268,31 +269,17 @@ fn name_of(file: &File) -> PathBuf {
 }
 
 /// A descriptor that refers to `name` without opening it.
-fn locate(directory: Option<&File>, name: &OsStr, flags: libc::c_int) -> io::Result<File> {
-    let name = CString::new(name.as_bytes())?;
-    let directory = directory.map_or(libc::AT_FDCWD, File::as_raw_fd);
-    let attempt = |kind: libc::c_int| {
-        let flags = flags | kind | libc::O_PATH | libc::O_CLOEXEC;
-        // SAFETY: the name ends with a zero byte, and the directory's descriptor is open.
-        let descriptor = unsafe { libc::openat(directory, name.as_ptr(), flags) };
-        if descriptor < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the descriptor is new, so nothing else owns it.
-        Ok(unsafe { File::from_raw_fd(descriptor) })
-    };
+fn locate(directory: Option<&File>, name: &OsStr, flags: OFlags) -> io::Result<File> {
+    let directory = directory.map_or(CWD, File::as_fd);
+    let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
+    let attempt = |kind| openat(directory, name, flags | kind, Mode::empty());
     // Only a request for a directory triggers an automount.
-    attempt(libc::O_DIRECTORY).or_else(|_| attempt(0))
+    Ok(attempt(OFlags::DIRECTORY).or_else(|_| attempt(OFlags::empty()))?.into())
 }
 
 fn link_content(link: &File) -> io::Result<PathBuf> {
-    let mut bytes = vec![0_u8; libc::PATH_MAX as usize];
-    // SAFETY: the buffer has the given length, and the descriptor is open.
-    let length = unsafe {
-        libc::readlinkat(link.as_raw_fd(), c"".as_ptr(), bytes.as_mut_ptr().cast(), bytes.len())
-    };
-    bytes.truncate(usize::try_from(length).map_err(|_| io::Error::last_os_error())?);
-    Ok(OsString::from_vec(bytes).into())
+    let content = readlinkat(link, c"", Vec::new())?;
+    Ok(OsString::from_vec(content.into_bytes()).into())
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! Decides whether a segment file can be overwritten without anybody else seeing it change.
-#![allow(unsafe_code)] // system calls that the standard library does not have
+#![allow(unsafe_code)] // no library has leases
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
+
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
 
 use super::file_system::overwrites_in_place;
 use super::links;
@@ -46,9 +49,8 @@ fn is_open_only_here(file: &File) -> bool {
 
 /// Allocates holes and unshares reflinked blocks, so that no later write needs space.
 fn own_blocks(file: &File, length: u64) -> bool {
-    // SAFETY: takes numbers only, and the descriptor is open.
-    let allocate =
-        |mode| unsafe { libc::fallocate(file.as_raw_fd(), mode, 0, length.cast_signed()) == 0 };
-    allocate(libc::FALLOC_FL_UNSHARE_RANGE)
-        || (io::Error::last_os_error().raw_os_error() == Some(libc::EOPNOTSUPP) && allocate(0))
+    match fallocate(file, FallocateFlags::UNSHARE_RANGE, 0, length) {
+        Err(Errno::OPNOTSUPP) => fallocate(file, FallocateFlags::empty(), 0, length).is_ok(),
+        unshared => unshared.is_ok(),
+    }
 }

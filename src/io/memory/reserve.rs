@@ -132,8 +132,7 @@ fn extend(seed: Block) -> Option<(Block, Range<usize>)> {
 /// Faults in [`READY_BYTES`] from `at` on, as far as they are writable. Linux before 5.14 refuses, as does one that is short of
 /// memory. The owner then takes the faults itself.
 fn populate(at: usize) {
-    // SAFETY: takes a number only.
-    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(PIECE_BYTES);
+    let page = rustix::param::page_size();
     for from in (at - at % page..).step_by(PIECE_BYTES).take(READY_BYTES / PIECE_BYTES) {
         let start = core::ptr::without_provenance_mut(from);
         // SAFETY: this advice changes no byte and no mapping, whatever is at the addresses by now.

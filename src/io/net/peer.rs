@@ -53,8 +53,7 @@ impl Peer {
     /// The user that this process runs as.
     #[must_use]
     pub fn own() -> Self {
-        // SAFETY: it takes nothing, touches no memory and cannot fail.
-        Self { user: unsafe { libc::geteuid() }, groups: Vec::new() }
+        Self { user: rustix::process::geteuid().as_raw(), groups: Vec::new() }
     }
 
     /// The user's name in `/etc/passwd`, or `uid N` if it is not listed.

@@ -4,12 +4,18 @@
 //! Every request is best effort. If the host denies one, the caller logs a warning.
 #![allow(unsafe_code)]
 
+use core::ffi::CStr;
 use core::fmt;
 use core::mem::{size_of, zeroed};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 
+use rustix::mm::{MlockAllFlags, mlockall};
+use rustix::process::Resource;
+use rustix::thread::{CpuSet, gettid, sched_getaffinity};
+
+use super::open_files::raise_soft_limit;
 use quorate_base::types::Nanos;
 
 /// Something the host did not grant.
@@ -40,25 +46,18 @@ pub struct ThreadNumber(pub i32);
 /// The calling thread's id.
 #[must_use]
 pub fn this_thread() -> ThreadNumber {
-    // SAFETY: takes nothing, cannot fail.
-    ThreadNumber(unsafe { libc::gettid() })
+    ThreadNumber(gettid().as_raw_pid())
 }
 
 /// The CPUs that the calling thread may use, in order.
 #[must_use]
 pub fn allowed_cpus() -> Vec<usize> {
-    // SAFETY: a plain bit set, for which zeros are a value.
-    let mut set: libc::cpu_set_t = unsafe { zeroed() };
-    // SAFETY: the pointer and the length are those of a live set, to which the host may write.
-    if unsafe { libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set) } != 0 {
-        return Vec::new();
-    }
-    // SAFETY: the number is below the size of the set.
-    (0..CPUS_MAX).filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) }).collect()
+    let Ok(set) = sched_getaffinity(None) else { return Vec::new() };
+    (0..CPUS_MAX).filter(|&cpu| set.is_set(cpu)).collect()
 }
 
 /// CPUs that a set has room for.
-const CPUS_MAX: usize = libc::CPU_SETSIZE as usize;
+const CPUS_MAX: usize = CpuSet::MAX_CPU;
 
 /// Keeps the calling thread on `cpu`.
 ///
@@ -80,21 +79,11 @@ pub fn confine_thread(cpus: &[usize]) -> Result<(), Refused> {
 }
 
 fn set_affinity(cpus: &[usize]) -> Result<(), String> {
-    // SAFETY: a plain bit set, for which zeros are a value.
-    let mut set: libc::cpu_set_t = unsafe { zeroed() };
-    for &cpu in cpus {
-        if cpu >= CPUS_MAX {
-            return Err(format!("CPUs are 0 to {}", CPUS_MAX - 1));
-        }
-        // SAFETY: the number is below the size of the set, as just checked.
-        unsafe { libc::CPU_SET(cpu, &mut set) };
+    if cpus.iter().any(|&cpu| cpu >= CPUS_MAX) {
+        return Err(format!("CPUs are 0 to {}", CPUS_MAX - 1));
     }
-    // SAFETY: the pointer and the length are those of a live set; the host only reads it.
-    if unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) } == 0 {
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
-    Err(format!("{error}; this process may use CPUs {:?}", allowed_cpus()))
+    super::run_on(cpus)
+        .map_err(|error| format!("{error}; this process may use CPUs {:?}", allowed_cpus()))
 }
 
 /// The CPU time that the calling thread has used, in nanoseconds. It takes a system call.
@@ -114,17 +103,15 @@ pub fn thread_time_ns() -> u64 {
 /// locked then, because later allocations would fail once they reached the limit.
 pub fn lock_memory() -> Result<(), Refused> {
     let what = "locking memory";
-    let limit = raise_lock_limit();
-    if limit != libc::RLIM_INFINITY && !has_capability(CAPABILITY_IPC_LOCK) {
+    if let Some(limit) = raise_soft_limit(Resource::Memlock)
+        && !has_capability(CAPABILITY_IPC_LOCK)
+    {
         let why = format!("the limit of locked memory (ulimit -l) is {limit} bytes, not unlimited");
         return Err(Refused { what: what.into(), why });
     }
-    // SAFETY: takes flags only.
-    let lock = |flags| unsafe { libc::mlockall(flags) } == 0;
-    if lock(libc::MCL_CURRENT) && lock(libc::MCL_FUTURE | libc::MCL_ONFAULT) {
-        return Ok(());
-    }
-    Err(Refused::host(what, &io::Error::last_os_error()))
+    mlockall(MlockAllFlags::CURRENT)
+        .and_then(|()| mlockall(MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT))
+        .map_err(|error| Refused::host(what, &error.into()))
 }
 
 /// Gives the calling thread the real-time class `SCHED_FIFO`, at `priority` 1 (lowest) to 99. If it
@@ -193,11 +180,9 @@ pub fn name_thread(name: &str) -> Result<(), Refused> {
     for (place, byte) in text[..15].iter_mut().zip(bytes) {
         *place = byte;
     }
-    // SAFETY: the text ends with a zero byte and is only read.
-    if unsafe { libc::prctl(libc::PR_SET_NAME, text.as_ptr()) } == 0 {
-        return Ok(());
-    }
-    Err(Refused::host(format!("thread name {name}"), &io::Error::last_os_error()))
+    let text = CStr::from_bytes_until_nul(&text).expect("the last byte is zero");
+    rustix::thread::set_name(text)
+        .map_err(|error| Refused::host(format!("thread name {name}"), &error.into()))
 }
 
 /// How long a thread has run, and has been ready and waited for a CPU, in total.
@@ -288,22 +273,6 @@ fn has_capability(number: u32) -> bool {
     let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
     let set = effective.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
     set.is_some_and(|set| set >> number & 1 == 1)
-}
-
-/// Raises the limit of locked memory as far as this process may, and returns it.
-fn raise_lock_limit() -> u64 {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the pointer is to a live structure, to which the host may write.
-    if unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) } != 0 {
-        return 0;
-    }
-    let raised = libc::rlimit { rlim_cur: limit.rlim_max, ..limit };
-    // SAFETY: the pointer is to a live structure; the host only reads it.
-    if unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const raised) } == 0 {
-        raised.rlim_cur
-    } else {
-        limit.rlim_cur
-    }
 }
 
 #[cfg(test)]

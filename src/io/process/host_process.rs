@@ -56,8 +56,7 @@ pub fn in_forked_child(handler: extern "C" fn()) {
 
 /// Writes to standard error without Rust's lock, which a forked child may have inherited as held.
 pub fn write_to_stderr(text: &str) {
-    // SAFETY: the pointer and the length are those of a live string.
-    unsafe { libc::write(libc::STDERR_FILENO, text.as_ptr().cast(), text.len()) };
+    let _ = rustix::io::write(rustix::stdio::stderr(), text.as_bytes());
 }
 
 /// Sleeps until `descriptor` is readable, or for `timeout` rounded up to milliseconds.

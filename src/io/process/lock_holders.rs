@@ -2,9 +2,11 @@
 
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+
+use rustix::io::Errno;
+use rustix::process::{Signal, pidfd_send_signal};
 
 /// Sends SIGKILL to every other process that holds a shared `flock` on `file`, and returns their
 /// ids. It passes over processes that this user may not inspect.
@@ -38,12 +40,9 @@ fn holds(process: &Path, locked: &Metadata) -> bool {
 
 /// `process` is a directory in `/proc`. Returns false if the process has already exited.
 fn kill(process: &File) -> io::Result<bool> {
-    let (handle, details) = (process.as_raw_fd(), std::ptr::null::<libc::siginfo_t>());
-    // SAFETY: the descriptor is open, and the kernel accepts a null pointer for the details.
-    if unsafe { libc::syscall(libc::SYS_pidfd_send_signal, handle, libc::SIGKILL, details, 0) } == 0
-    {
-        return Ok(true);
+    match pidfd_send_signal(process, Signal::KILL) {
+        Ok(()) => Ok(true),
+        Err(Errno::SRCH) => Ok(false),
+        Err(error) => Err(error.into()),
     }
-    let error = io::Error::last_os_error();
-    if error.raw_os_error() == Some(libc::ESRCH) { Ok(false) } else { Err(error) }
 }

@@ -16,11 +16,14 @@ pub mod unread;
 
 use std::fs;
 use std::io;
-use std::mem::size_of;
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
 use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
+
+use rustix::process::{Pid, Signal, WaitOptions};
+use rustix::stdio::{dup2_stderr, dup2_stdout, stdout};
+use rustix::thread::{CpuSet, sched_setaffinity, set_no_new_privs};
 
 /// Makes the kernel kill this process (SIGKILL) when the thread that started it ends. `parent` is
 /// the id of the expected parent process, which detects a parent that has already exited.
@@ -28,11 +31,7 @@ use std::time::Duration;
 /// # Errors
 /// The error of prctl(2), or `NotFound` if the parent is no longer `parent`.
 pub fn die_with_parent(parent: u32) -> io::Result<()> {
-    let signal = libc::c_ulong::from(libc::SIGKILL.unsigned_abs());
-    // SAFETY: PR_SET_PDEATHSIG takes one integer and touches no memory of ours.
-    if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
+    rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     if parent_id() == parent {
         Ok(())
     } else {
@@ -46,16 +45,10 @@ pub fn die_with_parent(parent: u32) -> io::Result<()> {
 pub fn contain(command: &mut Command) {
     let parent = std::process::id();
     let begin = move || {
-        let killed = libc::c_ulong::from(libc::SIGKILL.unsigned_abs());
-        // SAFETY: takes no arguments. It fails only for a process group leader, which a new child
-        // is not.
-        unsafe { libc::setsid() };
-        // SAFETY: takes only descriptor numbers, and changes nothing if it fails.
-        unsafe { libc::dup2(1, 2) };
-        // SAFETY: PR_SET_PDEATHSIG takes one integer and touches no memory of ours.
-        if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, killed) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        // It fails only for a process group leader, which a new child is not.
+        let _ = rustix::process::setsid();
+        let _ = dup2_stderr(stdout());
+        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
         // The parent may have exited before the `prctl` call.
         if parent_id() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
     };
@@ -77,14 +70,8 @@ pub fn set_alarm(after: Duration) -> Duration {
 /// # Errors
 /// The error of setsid(2), which refuses the leader of a process group, or of prctl(2).
 pub fn confine() -> io::Result<()> {
-    const ON: libc::c_ulong = 1;
-    const UNUSED: libc::c_ulong = 0;
-    let check =
-        |result: libc::c_int| if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
-    // SAFETY: takes no argument.
-    check(unsafe { libc::setsid() })?;
-    // SAFETY: takes only numbers.
-    check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, ON, UNUSED, UNUSED, UNUSED) })
+    rustix::process::setsid()?;
+    Ok(set_no_new_privs(true)?)
 }
 
 /// Gives up root for good, in every thread. The process gets the user's other groups from `/etc/group`.
@@ -108,10 +95,7 @@ pub fn become_user(user: u32, group: u32) -> io::Result<()> {
 /// The error of dup(2).
 pub fn take_stdout() -> io::Result<fs::File> {
     let taken = io::stdout().as_fd().try_clone_to_owned()?;
-    // SAFETY: takes only descriptor numbers, and both stay open.
-    if unsafe { libc::dup2(2, 1) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
+    dup2_stdout(io::stderr())?;
     Ok(taken.into())
 }
 
@@ -120,9 +104,7 @@ pub fn take_stdout() -> io::Result<fs::File> {
 /// # Errors
 /// The error of prctl(2).
 pub fn adopt_orphans() -> io::Result<()> {
-    // SAFETY: PR_SET_CHILD_SUBREAPER takes one integer and touches no memory of ours.
-    let done = unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
-    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    Ok(rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?)
 }
 
 /// The id of a child that has exited but has not been [reaped](reap). The id cannot be reused until
@@ -143,43 +125,52 @@ pub fn ended_child() -> Option<u32> {
 /// this process.
 #[must_use]
 pub fn reap(pid: u32) -> Option<ExitStatus> {
-    let mut status = 0;
-    // SAFETY: `status` is ours and lives longer than the call.
-    let found = unsafe { libc::waitpid(pid.cast_signed(), &raw mut status, libc::WNOHANG) };
-    (found > 0).then(|| ExitStatus::from_raw(status))
+    let (_, status) = rustix::process::waitpid(Some(pid_of(pid)?), WaitOptions::NOHANG).ok()??;
+    Some(ExitStatus::from_raw(status.as_raw()))
 }
 
 /// Sends SIGTERM to the process group of `leader`, or SIGKILL if `kills` is set.
 pub fn end_group(leader: u32, kills: bool) {
-    signal(-leader.cast_signed(), if kills { libc::SIGKILL } else { libc::SIGTERM });
+    if let Some(leader) = signal_target(leader) {
+        // A group that has exited needs no signal.
+        let signal = if kills { Signal::KILL } else { Signal::TERM };
+        let _ = rustix::process::kill_process_group(leader, signal);
+    }
 }
 
 /// Kills one process.
 pub fn kill(pid: u32) {
-    signal(pid.cast_signed(), libc::SIGKILL);
+    signal(pid, Signal::KILL);
 }
 
 /// Sends a signal to a child. Returns the child's status instead if it has exited, because another
 /// process may have its id by then.
 ///
 /// # Errors
-/// The error of waitpid(2).
+/// The error of waitpid(2), or `InvalidInput` if `number` is no standard signal.
 #[doc(hidden)]
 pub fn signal_child(child: &mut Child, number: libc::c_int) -> io::Result<Option<ExitStatus>> {
     let status = child.try_wait()?;
     if status.is_none() {
-        signal(child.id().cast_signed(), number);
+        signal(child.id(), Signal::from_named_raw(number).ok_or(io::ErrorKind::InvalidInput)?);
     }
     Ok(status)
 }
 
-fn signal(whom: i32, signal: libc::c_int) {
-    // Never signal 0 (this process group), 1 (init) or -1 (every process).
-    if whom.unsigned_abs() > 1 {
-        // SAFETY: takes only numbers. A failure is ignored, because a process that has exited needs
-        // no signal.
-        unsafe { libc::kill(whom, signal) };
+fn signal(pid: u32, signal: Signal) {
+    if let Some(pid) = signal_target(pid) {
+        // A process that has exited needs no signal.
+        let _ = rustix::process::kill_process(pid, signal);
     }
+}
+
+fn pid_of(number: u32) -> Option<Pid> {
+    Pid::from_raw(i32::try_from(number).ok()?)
+}
+
+/// Leaves out 1, which is init, and which as a group means every process.
+fn signal_target(number: u32) -> Option<Pid> {
+    pid_of(number).filter(|pid| !pid.is_init())
 }
 
 /// A process that runs.
@@ -223,20 +214,14 @@ pub fn running() -> io::Result<Vec<Relative>> {
 /// `InvalidInput` for a CPU number beyond what the host's interface can express; else what the host says (for example,
 /// when none of them exists).
 pub fn run_on(cpus: &[usize]) -> io::Result<()> {
-    // SAFETY: `cpu_set_t` is an array of integers, for which all zeros is a value.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    let mut set = CpuSet::new();
     for &cpu in cpus {
-        if cpu >= libc::CPU_SETSIZE.unsigned_abs() as usize {
+        if cpu >= CpuSet::MAX_CPU {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "no such CPU"));
         }
-        // SAFETY: the index is below CPU_SETSIZE, as just checked.
-        unsafe { libc::CPU_SET(cpu, &mut set) };
+        set.set(cpu);
     }
-    // SAFETY: `set` is ours and as long as we say; 0 is this thread.
-    if unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(())
+    Ok(sched_setaffinity(None, &set)?)
 }
 
 /// The resident memory of a process in bytes, including mapped segments. `None` if it is not

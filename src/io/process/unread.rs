@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileTypeExt;
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
 /// Returns an upper bound of the unread bytes in a pipe or socket. A regular file is synced
 /// instead. Fails if a socket's reader has left bytes unread.
 pub fn unread_bytes(out: &File) -> io::Result<u64> {
@@ -32,8 +34,12 @@ pub fn unread_bytes(out: &File) -> io::Result<u64> {
 
 /// Fails with `BrokenPipe` if the reader has closed the pipe or socket.
 pub fn check_reader(out: &File) -> io::Result<()> {
-    let mut state = libc::pollfd { fd: out.as_raw_fd(), events: 0, revents: 0 };
-    // SAFETY: the pointer is to one live structure.
-    unsafe { libc::poll(&raw mut state, 1, 0) };
-    if state.revents & libc::POLLERR == 0 { Ok(()) } else { Err(ErrorKind::BrokenPipe.into()) }
+    let mut state = [PollFd::new(out, PollFlags::empty())];
+    // A failure leaves no event, and the next write reports a closed pipe.
+    let _ = poll(&mut state, Some(&Timespec::default()));
+    if state[0].revents().contains(PollFlags::ERR) {
+        Err(ErrorKind::BrokenPipe.into())
+    } else {
+        Ok(())
+    }
 }

@@ -10,18 +10,21 @@
 //!
 //! The connection then stays open and silent, so that each side learns when the other has died. There is no well-known name
 //! for an impostor to take, and abstract names are private to a network namespace.
-#![allow(unsafe_code)]
 
-use core::mem::{MaybeUninit, zeroed};
+use core::mem::MaybeUninit;
 use core::net::{IpAddr, SocketAddr};
 use std::fs::File;
-use std::io::{self, IoSlice, Read};
+use std::io::{self, IoSlice, IoSliceMut, Read};
 use std::net::UdpSocket;
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::AsFd;
 
-use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+use socket2::{Domain, SockAddr, Socket, Type};
 use zerocopy::little_endian::{U16, U64};
-use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
+use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::random::random_u64;
 use quorate_transport::stream::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
@@ -115,45 +118,24 @@ pub(super) fn has_ended(connection: &Socket) -> bool {
     !result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }
 
-/// A `cmsghdr` with one file descriptor.
-#[derive(FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-struct Rights {
-    length: usize,
-    level: i32,
-    kind: i32,
-    descriptor: i32,
-    padding: u32,
-}
-
-/// The length of [`Rights`] without its padding, where the kernel could put a second descriptor.
-const RIGHTS_BYTES: usize = 20;
-
 pub(super) fn send_file(connection: &Socket, file: &File) -> io::Result<()> {
-    let (level, kind, descriptor) = (libc::SOL_SOCKET, libc::SCM_RIGHTS, file.as_raw_fd());
-    let rights = Rights { length: RIGHTS_BYTES, level, kind, descriptor, padding: 0 };
-    let buffers = [IoSlice::new(&[0])];
-    let message = MsgHdr::new().with_buffers(&buffers).with_control(rights.as_bytes());
-    connection.sendmsg(&message, libc::MSG_NOSIGNAL).map(drop)
+    let descriptors = [file.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(connection, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
+    Ok(())
 }
 
 pub(super) fn receive_file(connection: &Socket) -> io::Result<File> {
-    let (mut byte, mut rights) = (0_u8, Rights::new_zeroed());
-    let mut buffer = libc::iovec { iov_base: (&raw mut byte).cast(), iov_len: 1 };
-    // SAFETY: a C structure of integers and pointers, for which zeros are valid.
-    let mut message = unsafe { zeroed::<libc::msghdr>() };
-    (message.msg_iov, message.msg_iovlen) = (&raw mut buffer, 1);
-    message.msg_control = (&raw mut rights).cast();
-    message.msg_controllen = RIGHTS_BYTES as _;
-    let flags = libc::MSG_DONTWAIT | libc::MSG_CMSG_CLOEXEC;
-    // SAFETY: the message points to live locals of the stated lengths, for which any bytes are valid.
-    if unsafe { libc::recvmsg(connection.as_raw_fd(), &raw mut message, flags) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    let expected = (RIGHTS_BYTES, libc::SOL_SOCKET, libc::SCM_RIGHTS);
-    if (rights.length, rights.level, rights.kind) != expected {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    // SAFETY: the kernel has just installed this descriptor, and it has no other owner.
-    Ok(unsafe { File::from_raw_fd(rights.descriptor) })
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
+    recvmsg(connection, &mut [IoSliceMut::new(&mut [0])], &mut control, flags)?;
+    // Any further descriptor is closed with `control`.
+    let descriptor = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
+        _ => None,
+    });
+    Ok(descriptor.ok_or(io::ErrorKind::InvalidData)?.into())
 }

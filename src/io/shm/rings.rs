@@ -8,9 +8,9 @@ use core::ptr::copy_nonoverlapping;
 use core::sync::atomic::{AtomicU64, Ordering, fence};
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd};
 
 use memmap2::{Advice, MmapOptions, MmapRaw};
+use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use zerocopy::IntoBytes;
 
 use crate::net::udp::NetworkCounters;
@@ -67,14 +67,14 @@ impl Rings {
     /// Maps a client's file on the node. The seals guarantee that no later access faults on a missing page.
     pub(super) fn adopt(file: &File) -> io::Result<Self> {
         // Only a memory file accepts seals.
-        seal(file, libc::F_SEAL_SHRINK | libc::F_SEAL_GROW)?;
+        seal(file, SealFlags::SHRINK | SealFlags::GROW)?;
         // A file of huge pages cannot have this length.
         if file.metadata()?.len() != FILE_BYTES as u64 {
             return Err(io::ErrorKind::InvalidData.into());
         }
         let rings = Self::map(file, 1)?;
         // Existing mappings stay writable, but holes can no longer be punched.
-        seal(file, libc::F_SEAL_FUTURE_WRITE | libc::F_SEAL_SEAL)?;
+        seal(file, SealFlags::FUTURE_WRITE | SealFlags::SEAL)?;
         rings.populate()?;
         Ok(rings)
     }
@@ -261,20 +261,12 @@ impl Drop for Rings {
 }
 
 pub(super) fn memory_file() -> io::Result<File> {
-    let flags = libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING;
-    // SAFETY: the name is a C string, which the kernel only reads.
-    let descriptor = unsafe { libc::memfd_create(c"quorate-rings".as_ptr(), flags) };
-    if descriptor < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the descriptor was just opened and has no other owner.
-    Ok(unsafe { File::from_raw_fd(descriptor) })
+    let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
+    Ok(memfd_create(c"quorate-rings", flags)?.into())
 }
 
-fn seal(file: &File, seals: i32) -> io::Result<()> {
-    // SAFETY: the call takes only numbers.
-    let result = unsafe { libc::fcntl(file.as_raw_fd(), libc::F_ADD_SEALS, seals) };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+fn seal(file: &File, seals: SealFlags) -> io::Result<()> {
+    Ok(fcntl_add_seals(file, seals)?)
 }
 
 #[cfg(test)]
@@ -350,7 +342,7 @@ mod tests {
         let ordinary = tempfile::tempfile().unwrap();
         ordinary.set_len(FILE_BYTES as u64).unwrap();
         let (_, unsealable) = Rings::create().unwrap();
-        seal(&unsealable, libc::F_SEAL_SEAL).unwrap();
+        seal(&unsealable, SealFlags::SEAL).unwrap();
         for file in [ordinary, unsealable, memory_file().unwrap()] {
             assert!(Rings::adopt(&file).is_err());
         }

@@ -13,9 +13,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use std::ffi::CString;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -188,12 +186,7 @@ impl Archiver {
     }
 }
 
-fn c_path(path: &Path) -> io::Result<CString> {
-    Ok(CString::new(path.as_os_str().as_bytes())?)
-}
-
 /// Checks that files can be created in `path`, or that the directory can be created if it is missing.
-#[allow(unsafe_code)] // a call that the standard library does not have
 fn check_access(path: &Path, user: Option<u32>) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let existing = path.ancestors().find(|above| above.exists()).unwrap_or(&path);
@@ -201,11 +194,7 @@ fn check_access(path: &Path, user: Option<u32>) -> io::Result<()> {
     if !found.is_dir() {
         return Err(io::ErrorKind::NotADirectory.into());
     }
-    let name = c_path(existing)?;
-    // SAFETY: the name ends in NUL, and outlives the call.
-    if unsafe { libc::access(name.as_ptr(), libc::W_OK | libc::X_OK) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
+    rustix::fs::access(existing, rustix::fs::Access::WRITE_OK | rustix::fs::Access::EXEC_OK)?;
     // The user's groups are unknown, so a permission of the group counts as the user's.
     let is_denied =
         |user: u32| found.mode() & (if found.uid() == user { 0o200 } else { 0o022 }) == 0;

@@ -12,6 +12,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
+
 use super::layout::{Label, Listing, PART_SUFFIX};
 use super::segment::{self, Frames, PIECE_BYTES, Pace, have_same_bytes, leads_to};
 use crate::disk::files::DiskFile;
@@ -125,19 +128,10 @@ impl Drop for Part {
 }
 
 /// Renames `from`, unless `to` exists.
-#[allow(unsafe_code)] // a call that the standard library does not have
 fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
-    let (old, new) = (super::c_path(from)?, super::c_path(to)?);
-    let (here, flags) = (libc::AT_FDCWD, libc::RENAME_NOREPLACE);
-    // SAFETY: both names end in NUL, and outlive the call.
-    if unsafe { libc::syscall(libc::SYS_renameat2, here, old.as_ptr(), here, new.as_ptr(), flags) }
-        == 0
-    {
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
-    if !matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ENOSYS)) {
-        return Err(error);
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        Err(Errno::INVAL | Errno::NOSYS) => {}
+        renamed => return Ok(renamed?),
     }
     // Mounts of object storage have no atomic way at all.
     if to.try_exists()? { Err(ErrorKind::AlreadyExists.into()) } else { fs::rename(from, to) }
