@@ -7,7 +7,7 @@
 #[path = "../../src/cli/inspect/log/trace/encodings.rs"]
 mod encodings;
 #[allow(unused_imports)] // it passes constants on to the subcommands
-#[path = "../../src/cli/data/layout.rs"]
+#[path = "../../src/cli/data/host/layout.rs"]
 mod layout;
 #[path = "../../src/cli/inspect/log/trace/party.rs"]
 mod party;
@@ -15,7 +15,7 @@ mod party;
 mod protocols;
 #[path = "../../src/fix-gateway/quickfix.rs"]
 mod quickfix;
-#[path = "../../src/cli/data/session_file.rs"]
+#[path = "../../src/cli/data/client/session_file.rs"]
 mod session_file;
 #[path = "../../src/cli/inspect/log/trace/term.rs"]
 mod term;

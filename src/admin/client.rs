@@ -15,7 +15,7 @@ use super::protocol::response::{Queued, Transferring};
 use super::protocol::views::{Accepted, SettingsStatus, Verbatim};
 use super::protocol::{MemberAction, MemberRequest, Refusal, Reply, Request, Route, Setting};
 use super::status::{Capacity, Snapshot, SnapshotProgress, Status, VoterStatus};
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
@@ -283,7 +283,10 @@ impl AdminClient<'_> {
                         continue;
                     }
                     Err(Refusal::UnknownCommand(_)) => {
-                        return Err(refused(LimitRefusal::NotFinalized(LEVEL_5).to_string()));
+                        return Err(refused(
+                            LimitRefusal::NotFinalized(Capability::RaisedLimits.level())
+                                .to_string(),
+                        ));
                     }
                     reply => self.accept::<Accepted>(reply).map(drop)?,
                 }

@@ -11,7 +11,7 @@ use super::client::{AdminClient, AdminError};
 use super::group::GroupStatus;
 use super::protocol::views::{Accepted, CounterStatus};
 use super::protocol::{Refusal, Request, Route};
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::Capability;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A leader may fail before it has stored a request, so the request is repeated. Each is audited.
@@ -139,7 +139,9 @@ impl AdminClient<'_> {
         // A feature level does not tell the newest releases apart, but their own statuses do.
         for row in self.ask::<GroupStatus>(&Request::Group).unwrap_or_default().members {
             let member = status.members.iter_mut().find(|member| member.node == row.node);
-            if let Some(member) = member.filter(|member| member.feature_level >= Some(LEVEL_5)) {
+            if let Some(member) = member
+                .filter(|member| member.feature_level >= Some(Capability::StatedReleases.level()))
+            {
                 member.release = row.version.or_else(|| member.release.take());
             }
         }
@@ -266,6 +268,7 @@ fn unfinished(status: &UpgradeStatus, timeout: Duration) -> AdminError {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::frame::levels::LEVEL_5;
     use std::io;
     use std::path::Path;
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -144,7 +144,7 @@ impl Attempt {
         let is_outdated = !self.is_granted() && !Arc::ptr_eq(&link.roster, turn.roster);
         // The upgrade may have been finalized while the gateway stood by.
         let must_ask_level =
-            matches!(self.step, Step::MustAsk) && self.has_stood_by && !commands.has_level_8();
+            matches!(self.step, Step::MustAsk) && self.has_stood_by && !commands.keeps_evidence();
         if is_outdated || must_ask_level || turn.is_stopping && !self.has_socket() {
             self.step = Step::Abandoned;
             return Err("abandoned".into());
@@ -152,22 +152,22 @@ impl Attempt {
         let terms = || link.party.dial_terms(link.dialect.version);
         let venue = || VenueTerms { cancel_types: link.party.cancel_types.clone() };
         match &self.step {
-            Step::LoggedOn(_) if commands.has_level_8() && !self.has_stated_all => {
+            Step::LoggedOn(_) if commands.keeps_evidence() && !self.has_stated_all => {
                 commands.push(link, Request::Acquire(terms()?, self.line, venue()))?;
                 self.has_stated_all = true;
                 return Ok(Next::Now);
             }
-            Step::MustAsk if !commands.has_level_6() => return Err(NEEDS_LEVEL_6.into()),
+            Step::MustAsk if !commands.has_delivery_rules() => return Err(NEEDS_LEVEL_6.into()),
             Step::MustAsk => {
-                let request = if commands.has_level_8() {
+                let request = if commands.keeps_evidence() {
                     Request::Acquire(terms()?, self.line, venue())
-                } else if commands.has_level_7() {
+                } else if commands.has_queue() {
                     Request::Claim(terms()?, self.line)
                 } else {
                     Request::Dial(terms()?)
                 };
                 commands.push(link, request)?;
-                self.has_stated_all = commands.has_level_8();
+                self.has_stated_all = commands.keeps_evidence();
                 self.line.is_changed = false;
                 self.step = Step::Asked(turn.now);
             }

@@ -9,7 +9,7 @@ use super::turn::{Next, Turn};
 use super::uplink::Uplink;
 use super::{Result, TICK_NS};
 use quorate_admin::telemetry::event_sink::EventCode;
-use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::Capability;
 use quorate_base::types::{Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, SessionEvent, SessionKey};
 use quorate_machine::fix::input::{Input, Received, Request, is_session_message};
@@ -123,19 +123,19 @@ impl Commands {
 
     /// Whether the cluster takes the requests of feature level 5.
     pub(super) fn has_terms(&self) -> bool {
-        self.level >= LEVEL_5
+        Capability::FixTerms.is_enabled_at(self.level)
     }
 
-    pub(super) fn has_level_8(&self) -> bool {
+    pub(super) fn keeps_evidence(&self) -> bool {
         Capability::DialledEvidence.is_enabled_at(self.level)
     }
 
-    pub(super) fn has_level_7(&self) -> bool {
-        self.level >= LEVEL_7
+    pub(super) fn has_queue(&self) -> bool {
+        Capability::DialledQueue.is_enabled_at(self.level)
     }
 
-    pub(super) fn has_level_6(&self) -> bool {
-        self.level >= LEVEL_6
+    pub(super) fn has_delivery_rules(&self) -> bool {
+        Capability::FixDelivery.is_enabled_at(self.level)
     }
 
     /// When the cluster last answered a command.
@@ -210,13 +210,13 @@ impl Commands {
         if matches!(*self.search(), Admission::AskAt(at) if at <= turn.now)
             && self.session.is_some()
         {
-            let (prefix, request) = if self.has_level_8() || self.is_ready() {
+            let (prefix, request) = if self.keeps_evidence() || self.is_ready() {
                 let prefix = if self.is_ready() { LEVEL_9_QUERY } else { LEVEL_8_QUERY };
                 let venue = VenueTerms::default();
                 (prefix, Request::Acquire(DialTerms::default(), LineTerms::default(), venue))
-            } else if self.has_level_7() {
+            } else if self.has_queue() {
                 (LEVEL_7_QUERY, Request::Claim(DialTerms::default(), LineTerms::default()))
-            } else if self.has_level_6() {
+            } else if self.has_delivery_rules() {
                 (LEVEL_6_QUERY, Request::Flood)
             } else {
                 (ADMISSION_QUERY, Request::Confirm)
@@ -288,11 +288,14 @@ impl Commands {
             }
             return;
         }
-        let yes = match self.level {
-            _ if self.has_level_8() => LEVEL_8_ANSWER,
-            LEVEL_7 => LEVEL_7_ANSWER,
-            LEVEL_6 => LEVEL_6_ANSWER,
-            _ => ADMISSION_ANSWER,
+        let yes = if self.keeps_evidence() {
+            LEVEL_8_ANSWER
+        } else if self.has_queue() {
+            LEVEL_7_ANSWER
+        } else if self.has_delivery_rules() {
+            LEVEL_6_ANSWER
+        } else {
+            ADMISSION_ANSWER
         };
         let is_admitted = match answer.outcome {
             Outcome::Applied => answer.reply == yes,

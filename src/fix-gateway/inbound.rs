@@ -154,7 +154,7 @@ impl Inbound {
                 (self.stage, next) = (Stage::Forwarding, Next::Now);
             }
             Stage::Opening if is_subscribed && self.commands.is_ready() => {
-                link.state.has_level_6 = self.commands.has_level_6();
+                link.state.has_delivery_rules = self.commands.has_delivery_rules();
                 self.log_on(link, now)?;
                 link.counters().received.increment();
             }
@@ -207,7 +207,7 @@ impl Inbound {
     fn first_request(&self, link: &Link) -> Result<Request> {
         let logon = self.logon.clone().ok_or("the counterparty has sent no Logon")?;
         let terms = Terms { version: link.dialect.version, ..link.party.terms()? };
-        if self.commands.has_level_6() {
+        if self.commands.has_delivery_rules() {
             Ok(Request::Start(logon, terms, link.party.options(link.timeout())))
         } else if self.commands.has_terms() {
             Ok(Request::Open(logon, terms))
@@ -435,7 +435,11 @@ impl Inbound {
     }
 
     fn flood(&self) -> Request {
-        if self.commands.has_level_6() { Request::Flood } else { self.abort(FLOOD.to_owned()) }
+        if self.commands.has_delivery_rules() {
+            Request::Flood
+        } else {
+            self.abort(FLOOD.to_owned())
+        }
     }
 
     fn report_reject(&mut self, link: &Link, text: &str) {
@@ -463,7 +467,7 @@ impl Inbound {
             self.commands.push(link, Request::Purged(purge))?;
         }
         // The cluster recognises an outage by the absence of commands.
-        let needs_pulse = self.commands.has_level_6()
+        let needs_pulse = self.commands.has_delivery_rules()
             && self.changes.cancels_orders()
             && self.commands.is_empty()
             && turn.elapsed(self.commands.answered_at()) >= link.timeout() / PULSES_PER_TIMEOUT;

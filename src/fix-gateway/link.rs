@@ -43,7 +43,7 @@ pub(super) struct State {
     /// Another connection has kept the Logon out, so it must be sent again at this time.
     pub(super) retry_logon_at: Option<Nanos>,
     /// The cluster takes `Start` and the other requests of feature level 6.
-    pub(super) has_level_6: bool,
+    pub(super) has_delivery_rules: bool,
     /// When to send `CheckSchedule` once.
     pub(super) wake_at: Option<Nanos>,
     /// The resends that the cluster must finish.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 
-use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::levels::Capability;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::Wake;
 use quorate_base::types::NodeId;
@@ -188,7 +188,10 @@ impl MessagePort {
     /// Publishes what a messenger checks before it accepts a message.
     pub(crate) fn follow(&self, controller: &Controller) {
         let state = &self.messenger.state;
-        state.has_level.store(controller.levels().in_use() >= LEVEL_7, Ordering::Relaxed);
+        state.has_level.store(
+            Capability::ProgramMessages.is_enabled_at(controller.levels().in_use()),
+            Ordering::Relaxed,
+        );
         let mut listed = [false; NODES_MAX];
         for member in controller.members().list().members() {
             listed[usize::from(member.node().0)] = true;

@@ -5,7 +5,7 @@ use super::source::{Source, line_of, sources};
 /// The files that have nothing but the text, because a released format carries no more.
 const EXCEPTIONS: &[&str] = &[
     // A FIX counterparty states the number that it expects only in a Logout's text.
-    "src/engine/machine/fix/session/dial.rs",
+    "src/engine/machine/fix/session/dialling/dial.rs",
     // The refusals of released nodes.
     "src/admin/protocol/codec.rs",
     // The codec of the notices to subscribers.

@@ -8,6 +8,7 @@ mod error_texts;
 mod generated;
 mod imports;
 mod large_types;
+mod levels;
 mod manual;
 mod names;
 mod purity;

@@ -9,8 +9,8 @@ use quorate_sdk::config::{
     ConfigBuilder, ConfigError, ConfigErrors, Origin, Rule, Settings, default_file_among,
 };
 
-use crate::layout::CONFIG_DIR;
-use crate::planted;
+use crate::host::layout::CONFIG_DIR;
+use crate::host::planted;
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args, Default)]

@@ -58,7 +58,7 @@ impl dyn Program + '_ {
     /// `settings` with the service that the node really runs. The files of earlier releases name
     /// only built-in services.
     pub fn name_service(&self, settings: Settings) -> Settings {
-        let owner = crate::local_node::stored_service(&settings);
+        let owner = crate::node::local_node::stored_service(&settings);
         let own = self.codec(&settings.group).name();
         let is_admitted = is_custom() && settings.admit_service(own).is_ok();
         // A built-in service's data under another `group.service` is a mistake that a start reports.

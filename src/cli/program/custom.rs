@@ -8,7 +8,7 @@ use super::cluster::node::MessageThread;
 use quorate_base::link::outlet::EventKey;
 use quorate_base::link::{EventReceiver, ServiceEvent};
 use quorate_base::types::NodeId;
-use quorate_data::service_events::NewHandler;
+use quorate_data::node::service_events::NewHandler;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;
 use quorate_machine::typed::{Machine, Message};

@@ -21,17 +21,18 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use quorate_admin::terminal::help::{self, Completions, Groups, Manual};
 use quorate_admin::terminal::own_version;
+use quorate_data::node::service_events::NewHandler;
 use quorate_data::program::Program;
-use quorate_data::service_events::NewHandler;
 use quorate_data::{
-    backup, demo, program, query, replay, restore, schema, send, set_aside, subscribe, tail,
+    backup, client::query, client::schema, client::send, demo, program, recovery::set_aside,
+    replay, restore, streams::subscribe, streams::tail,
 };
 use quorate_inspect::codec::Codec;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;
 use quorate_sdk::config::GroupSettings;
 
-pub use quorate_data::{follow, launcher};
+pub use quorate_data::{host::launcher, streams::follow};
 pub use quorate_inspect::failure;
 #[cfg(feature = "sim")]
 use quorate_sim::command as simulate;

@@ -3,7 +3,7 @@
 use super::state::{LocationHandler, OldEdge};
 use crate::net::listener::ListenerCommand;
 use quorate_admin::telemetry::event_sink::EventSink;
-use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_7, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::levels::{Capability, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::{RecordId, RecordKind};
 use quorate_base::types::Nanos;
 use quorate_handoff::{LinkId, SnapshotMessage, TIMEOUT_MIN_NS};
@@ -11,7 +11,7 @@ use quorate_handoff::{LinkId, SnapshotMessage, TIMEOUT_MIN_NS};
 impl LocationHandler {
     /// An edge that supports the feature level `level` has connected.
     pub(super) fn record_release(&mut self, link: LinkId, level: u64) {
-        if level >= LEVEL_7 {
+        if Capability::EdgeSnapshots.is_enabled_at(level) {
             self.awaiting_snapshots.push(link);
         }
         if Capability::EdgeReports.is_enabled_at(level) {
@@ -20,14 +20,16 @@ impl LocationHandler {
         if Capability::ModuleCounts.is_enabled_at(level) {
             self.awaiting_counts.push(link);
         }
-        if level < LEVEL_5 {
+        if !Capability::StatedReleases.is_enabled_at(level) {
             self.old_edges.insert(link, OldEdge { level, is_reported: false });
         }
     }
 
     /// Lets the edges ask for snapshots, once the cluster's feature level allows that.
     pub(super) fn announce_snapshots(&mut self, level: u64) {
-        if let Some(listener) = self.listener.as_ref().filter(|_| level >= LEVEL_7) {
+        if let Some(listener) =
+            self.listener.as_ref().filter(|_| Capability::EdgeSnapshots.is_enabled_at(level))
+        {
             self.awaiting_snapshots.retain(|link| {
                 !listener.order(ListenerCommand::Snapshot(*link, SnapshotMessage::Available))
             });
@@ -45,7 +47,14 @@ impl LocationHandler {
         records.filter(|record| record.kind() == Some(RecordKind::Location)).map(|record| {
             let id = record.head().id;
             let link = self.masters.linked().find(|(_, of)| *of == id);
-            (id, link.map(|(link, _)| self.old_edges.get(&link).map_or(LEVEL_5, |edge| edge.level)))
+            (
+                id,
+                link.map(|(link, _)| {
+                    self.old_edges
+                        .get(&link)
+                        .map_or(Capability::StatedReleases.level(), |edge| edge.level)
+                }),
+            )
         })
     }
 

@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, LEVEL_8, LEVEL_9, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::levels::{Capability, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::limits::LOCATION_RECORDS_MAX;
 use quorate_handoff::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
@@ -25,7 +25,11 @@ const LEVEL_5_PROTOCOL: &[u8] = b"quorate-edge/level-5";
 /// of its newest authority, and so learns whether the edge is ready for certificates from it.
 const TRUST_PROTOCOL: &str = "quorate-edge/trusts-";
 /// Each name is also offered with the endings of the feature levels that a release supports, newest first.
-const ENDINGS: [(&[u8], u64); 3] = [(b"+9", LEVEL_9), (b"+8", LEVEL_8), (b"+7", LEVEL_7)];
+const ENDINGS: [(&[u8], u64); 3] = [
+    (b"+9", Capability::ModuleCounts.level()),
+    (b"+8", Capability::EdgeReports.level()),
+    (b"+7", Capability::EdgeSnapshots.level()),
+];
 /// The most authorities that are named in a handshake.
 const AUTHORITIES_MAX: usize = 16;
 
@@ -74,9 +78,9 @@ impl EdgeConnection {
             return level;
         }
         match self.stream.protocol() {
-            Some(LEVEL_5_PROTOCOL) => LEVEL_5,
+            Some(LEVEL_5_PROTOCOL) => Capability::StatedReleases.level(),
             Some(SETTINGS_PROTOCOL) => MODULE_SETTINGS_LEVEL,
-            _ if self.trusted_authority().is_some() => LEVEL_5,
+            _ if self.trusted_authority().is_some() => Capability::StatedReleases.level(),
             _ => 0,
         }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Nanos, NodeId};
@@ -92,7 +92,8 @@ pub fn removed(controller: &Controller) -> Nodes {
 /// The removed members, from the feature level at which key files keep track of them.
 #[must_use]
 pub fn tracked_removals(controller: &Controller) -> Option<Nodes> {
-    (controller.levels().in_use() >= LEVEL_6).then(|| removed(controller))
+    (Capability::RotationRestart.is_enabled_at(controller.levels().in_use()))
+        .then(|| removed(controller))
 }
 
 /// The removed members that may hold the group and client keys that stay in use.
@@ -252,7 +253,7 @@ impl KeyExchange {
                 changed
             }))
         };
-        let is_due = controller.levels().in_use() >= LEVEL_6
+        let is_due = Capability::RotationRestart.is_enabled_at(controller.levels().in_use())
             && file.has_certificate()
             && file.keys().is_some_and(|own| recorded(own) != own.custody());
         if is_due && now < self.step_at {

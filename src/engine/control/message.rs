@@ -5,6 +5,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::admission::GroupConstants;
 use crate::monitor::disk::DiskState;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::link::Recency;
@@ -464,7 +465,9 @@ impl ControlDatagram {
     pub(crate) fn versions(bytes: &[u8]) -> Option<VersionRange> {
         let wire = Self::ref_from_bytes(bytes).ok()?;
         let (level, oldest) = (wire.round.get() as u32, (wire.round.get() >> 32) as u32);
-        (level >= 2).then(|| VersionRange { oldest, newest: wire.last_term.get() })
+        Capability::ServiceVersions
+            .is_enabled_at(level.into())
+            .then(|| VersionRange { oldest, newest: wire.last_term.get() })
     }
 }
 

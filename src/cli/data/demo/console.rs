@@ -20,7 +20,7 @@ use super::kill::leader;
 use super::load::Source;
 use super::{Args, check};
 use crate::failure::{Failure, Outcome};
-use crate::launcher::{self, Process, this_program};
+use crate::host::launcher::{self, Process, this_program};
 
 const LOCATION: &str = "london";
 /// How long a node that has exited stays down.

@@ -17,9 +17,9 @@ use quorate_sdk::config::{ConfigBuilder, Settings};
 
 use super::{Args, check};
 use crate::failure::Failure;
-use crate::free_ports::free_doors;
-use crate::launcher::{self, Process, this_program};
-use crate::unanswered::request;
+use crate::host::free_ports::free_doors;
+use crate::host::launcher::{self, Process, this_program};
+use crate::node::unanswered::request;
 
 /// How long nodes may take to start, to settle, and to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);

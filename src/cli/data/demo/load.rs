@@ -26,9 +26,9 @@ use quorate_sdk::config::Settings;
 use super::acknowledged::Acknowledged;
 use super::kill::Progress;
 use super::{Args, check, stopped};
+use crate::client::input::{Format, Input, Next, Requests};
 use crate::codec::Codec;
 use crate::failure::Failure;
-use crate::input::{Format, Input, Next, Requests};
 
 /// Commands in flight at a fixed rate or while leaders are killed.
 const OUTSTANDING_MAX: usize = 64;

@@ -4,8 +4,7 @@ use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
 use quorate_base::frame::Kind;
-use quorate_base::frame::capacity::LimitId;
-use quorate_base::frame::controls::{GroupControl, Who};
+use quorate_base::frame::controls::Who;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::fix_operation::{self, Operation};
 use quorate_base::frame::held_calls::Decision;
@@ -15,15 +14,14 @@ use quorate_base::frame::identities::{Action, Change, ChangeRecord, SessionCrede
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::names::NameChange;
-use quorate_base::frame::order::strict_order_in;
-use quorate_base::frame::output::SETTING_FEATURE_LEVEL;
 use quorate_base::frame::payload::{
-    CommandPrefix, EventCursor, GroupSetting, SETTING_GROUP_STOPS, SessionClose, SessionOpen,
-    TermStart, TimerFired, batch_items, call_result,
+    CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
+    batch_items, call_result,
 };
 use quorate_base::frame::schema::SchemaPart;
+use quorate_base::frame::setting_key::SettingKey;
 use quorate_base::frame::skip::Resolution;
-use quorate_base::frame::versions::{SERVICE_VERSION_NAME, SETTING_SERVICE_VERSION};
+use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
 use quorate_base::types::Generation;
 use quorate_edge::api::views::record_json;
@@ -270,80 +268,77 @@ fn location(payload: &[u8]) -> Option<Fields> {
 
 fn group_setting(payload: &[u8]) -> Option<Fields> {
     let (setting, who) = GroupSetting::read_from_prefix(payload).ok()?;
-    let (key, value) = (setting.key.get(), setting.value.get());
-    if let Some((change, who)) = Change::read(payload) {
-        let mut fields = identity_change(change, who);
-        fields.extend(ChangeRecord::holds_names(payload).then(|| ("hold_names", json!(true))));
-        return Some(fields);
-    }
-    if let Some((change, by)) = NameChange::read(payload) {
-        return Some(vec![
-            ("key", json!("names")),
-            ("value", json!(change.to_string())),
-            ("by", json!(by.to_string())),
-        ]);
-    }
-    if let Some(Resolution { entry, skip }) = Resolution::of_setting(payload) {
-        let (key, by) = (if skip { "skip" } else { "resume" }, Who::new(who).to_string());
-        return Some(vec![
-            ("key", json!(key)),
-            ("value", json!(entry.to_string())),
-            ("by", json!(by)),
-        ]);
-    }
-    if let Some(SchemaPart { total, offset, bytes, .. }) = SchemaPart::read(payload) {
-        let value = format!("bytes {offset}..{} of {total}", offset + bytes.len());
-        return Some(vec![("key", json!("schema")), ("value", json!(value))]);
-    }
-    if let Some(record) = HolderRecord::read(payload) {
-        return Some(vec![
-            ("key", json!("session-takeover")),
-            ("session", json!(record.session().0)),
-            ("client", json!(format!("{:x}", record.client()))),
-        ]);
-    }
-    if let Some(expiry) = Expiry::read(payload) {
-        return Some(vec![
-            ("key", json!("commands-expired")),
-            ("session", json!(expiry.session.0)),
-            ("first", json!(expiry.first.0)),
-            ("last", json!(expiry.last.0)),
-            ("deadline", json!(time_text(expiry.deadline))),
-        ]);
-    }
-    if let Some(session) = strict_order_in(payload) {
-        return Some(vec![("key", json!("strict-order")), ("session", json!(session.0))]);
-    }
-    if let Some((decision, by)) = Decision::read(payload) {
-        return Some(vec![
-            ("key", json!("calls")),
-            ("value", json!(decision.to_string())),
-            ("by", json!(by.to_string())),
-        ]);
-    }
-    if let Some(operation) = Operation::read(payload) {
-        return Some(fix_session_change(&operation));
-    }
-    if key == SETTING_FEATURE_LEVEL {
-        return Some(vec![("key", json!("feature-level")), ("value", json!(value))]);
-    }
-    let mut fields = match GroupControl::of_key(key) {
-        Some(control) => {
-            vec![("key", json!(control.name())), ("value", json!(control.text(value)))]
-        }
-        None if key == SETTING_GROUP_STOPS => vec![("key", json!("group-stops"))],
-        None if key == SETTING_SERVICE_VERSION => {
-            vec![("key", json!(SERVICE_VERSION_NAME)), ("value", json!(value))]
-        }
-        None => {
-            let name = LimitId::of_key(key).map_or(json!(key), |limit| json!(limit.name()));
-            vec![("key", name), ("value", json!(value))]
-        }
-    };
+    let number = setting.key.get();
+    let value = setting.value.get();
+    let known = SettingKey::of(number).and_then(|key| known_setting(key, value, payload, who));
+    // An unknown or malformed record shows its numbers.
+    known
+        .or_else(|| Some(with_operator(vec![("key", json!(number)), ("value", json!(value))], who)))
+}
+
+fn with_operator(mut fields: Fields, who: &[u8]) -> Fields {
     if !who.is_empty() {
         fields.push(("by", json!(Who::new(who).to_string())));
     }
-    Some(fields)
+    fields
+}
+
+fn known_setting(key: SettingKey, value: u64, payload: &[u8], who: &[u8]) -> Option<Fields> {
+    let pair = |name: &str, value: Value| vec![("key", json!(name)), ("value", value)];
+    let decided = |name: &str, what: String, by: Who| {
+        vec![("key", json!(name)), ("value", json!(what)), ("by", json!(by.to_string()))]
+    };
+    Some(match key {
+        SettingKey::Control(control) => {
+            with_operator(pair(control.name(), json!(control.text(value))), who)
+        }
+        SettingKey::RaiseLimit(limit) => with_operator(pair(limit.name(), json!(value)), who),
+        SettingKey::StopCluster => with_operator(vec![("key", json!("group-stops"))], who),
+        SettingKey::ServiceVersion => with_operator(pair(SERVICE_VERSION_NAME, json!(value)), who),
+        SettingKey::Skip | SettingKey::Resume => {
+            let Resolution { entry, skip } = Resolution::of_setting(payload)?;
+            decided(if skip { "skip" } else { "resume" }, entry.to_string(), Who::new(who))
+        }
+        SettingKey::FeatureLevel => pair("feature-level", json!(value)),
+        SettingKey::Issue | SettingKey::Revoke | SettingKey::Grant | SettingKey::Withdraw => {
+            let (change, who) = Change::read(payload)?;
+            let mut fields = identity_change(change, who);
+            fields.extend(ChangeRecord::holds_names(payload).then(|| ("hold_names", json!(true))));
+            fields
+        }
+        SettingKey::Schema => {
+            let SchemaPart { total, offset, bytes, .. } = SchemaPart::read(payload)?;
+            pair("schema", json!(format!("bytes {offset}..{} of {total}", offset + bytes.len())))
+        }
+        SettingKey::Takeover => {
+            let record = HolderRecord::read(payload)?;
+            vec![
+                ("key", json!("session-takeover")),
+                ("session", json!(record.session().0)),
+                ("client", json!(format!("{:x}", record.client()))),
+            ]
+        }
+        SettingKey::StrictOrder => vec![("key", json!("strict-order")), ("session", json!(value))],
+        SettingKey::Expiry => {
+            let expiry = Expiry::read(payload)?;
+            vec![
+                ("key", json!("commands-expired")),
+                ("session", json!(expiry.session.0)),
+                ("first", json!(expiry.first.0)),
+                ("last", json!(expiry.last.0)),
+                ("deadline", json!(time_text(expiry.deadline))),
+            ]
+        }
+        SettingKey::FixOperation => fix_session_change(&Operation::read(payload)?),
+        SettingKey::ReleaseCalls | SettingKey::DropCalls | SettingKey::EndHold => {
+            let (decision, by) = Decision::read(payload)?;
+            decided("calls", decision.to_string(), by)
+        }
+        SettingKey::KeepName | SettingKey::EndName | SettingKey::ExpiredNames => {
+            let (change, by) = NameChange::read(payload)?;
+            decided("names", change.to_string(), by)
+        }
+    })
 }
 
 fn fix_session_change(Operation { party, action, ticket, by }: &Operation) -> Fields {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_admin::upgrade::UpgradeState;
 use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
-use quorate_base::frame::levels::{LEVEL_5, NEWEST_LEVEL};
+use quorate_base::frame::levels::{NEWEST_LEVEL, UNDESCRIBED_LEVEL};
 use quorate_machine::service::Service;
 use quorate_runtime::node::process::{Running, stored_level};
 use quorate_sdk::config::{Settings, Value};
@@ -127,7 +127,7 @@ pub(crate) fn check_stored_level(
     next: Option<&Description>,
     settings: &Settings,
 ) -> Result<(), Failure> {
-    let supported = next.map_or(LEVEL_5, |it| it.feature_level);
+    let supported = next.map_or(UNDESCRIBED_LEVEL, |it| it.feature_level);
     require_level(supported, stored_level(settings)).map_err(Failure::refused)
 }
 

@@ -10,10 +10,10 @@ use std::{env, fs, io};
 
 use quorate_admin::protocol::response::RestartCheck;
 use quorate_admin::terminal::complain;
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::UNDESCRIBED_LEVEL;
 use quorate_base::text::escape;
-use quorate_data::admin::Admin;
 use quorate_data::flags::ConfigFlags;
+use quorate_data::node::admin::Admin;
 use quorate_runtime::node::process::{Running, Successor, Task, Verdict};
 use quorate_sdk::config::Settings;
 
@@ -95,7 +95,7 @@ impl NextProgram {
         let description = candidate.describe()?;
         let fits = match &description {
             Some(next) => next.continues(&self.keys, running),
-            None => check_level(LEVEL_5, running),
+            None => check_level(UNDESCRIBED_LEVEL, running),
         };
         fits.map_err(Failure::refused)?;
         let keeps_builds = description.as_ref().is_some_and(|it| it.keeps_builds);

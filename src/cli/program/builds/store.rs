@@ -20,7 +20,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use quorate_data::layout::{self, CONFIG_DIR};
+use quorate_data::host::layout::{self, CONFIG_DIR};
 use quorate_io::disk::files::is_on_volume_of;
 use quorate_io::disk::unfinished::UnfinishedPath;
 use quorate_io::memory::hot_tier::free_bytes;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_data::admin::Admin;
 use quorate_data::flags::ConfigFlags;
+use quorate_data::node::admin::Admin;
 use quorate_journal::space::LogReserve;
 use quorate_runtime::node::process::OwnProcess;
 use quorate_sdk::config::Settings;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::node::admin::{Admin, NodeFlags};
 use quorate_inspect::codec::Codec;
 use serde_json::{Value, json};
 

@@ -126,7 +126,7 @@ fn check(args: &FileArgs, program: &dyn Program) -> u8 {
 /// data, only a near miss of a built-in name counts as a mistake.
 fn is_plausible_service(settings: &Settings) -> bool {
     let name = settings.service_name();
-    match quorate_data::local_node::stored_service(settings) {
+    match quorate_data::node::local_node::stored_service(settings) {
         Some(owner) => owner == name,
         None => SERVICES.iter().all(|built_in| spelling::distance(name, built_in) > 1),
     }

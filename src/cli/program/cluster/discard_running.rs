@@ -8,10 +8,10 @@ use quorate_admin::protocol::Request;
 use quorate_admin::recovery::SurplusState;
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate_data::admin::Admin;
-use quorate_data::confirmation::Confirmation;
-use quorate_data::discard::LONGER_LOG;
-use quorate_data::since_fork;
+use quorate_data::node::admin::Admin;
+use quorate_data::recovery::confirmation::Confirmation;
+use quorate_data::recovery::discard::LONGER_LOG;
+use quorate_data::recovery::since_fork;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};

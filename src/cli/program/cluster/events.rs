@@ -11,8 +11,8 @@ use quorate_admin::telemetry::event_reader::EventReader;
 use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
-use quorate_data::admin::{Admin, NodeFlags, Target};
-use quorate_data::follow::{StoredEvent, event_code, follow_events};
+use quorate_data::node::admin::{Admin, NodeFlags, Target};
+use quorate_data::streams::follow::{StoredEvent, event_code, follow_events};
 use quorate_sdk::config::units;
 
 use crate::failure::{Failure, Outcome, with_output};

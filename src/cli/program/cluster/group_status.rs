@@ -12,8 +12,8 @@ use quorate_admin::status::{Build, Role, Status};
 use quorate_admin::terminal::{Screen, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
-use quorate_data::admin::{Admin, Target};
-use quorate_data::unanswered::Unanswered;
+use quorate_data::node::admin::{Admin, Target};
+use quorate_data::node::unanswered::Unanswered;
 use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};

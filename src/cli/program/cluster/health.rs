@@ -7,7 +7,7 @@ use quorate_admin::status::{Health, OutputHistory};
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{counted, escape};
-use quorate_data::admin::{NodeFlags, Target};
+use quorate_data::node::admin::{NodeFlags, Target};
 use quorate_sdk::config::units;
 use serde_json::json;
 

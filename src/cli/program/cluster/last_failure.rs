@@ -6,7 +6,7 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::time::SystemTime;
 
 use quorate_admin::telemetry::event_sink::EventCode;
-use quorate_data::lock::is_locked;
+use quorate_data::node::lock::is_locked;
 use quorate_io::disk::host_files::EVENTS_NAME;
 use quorate_io::disk::links;
 use quorate_runtime::node::process::announce_failure;

@@ -15,7 +15,7 @@ use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::node::admin::{Admin, NodeFlags};
 use quorate_sdk::config::inherit::underived_keys;
 use quorate_sdk::config::{ConfigBuilder, joining_file, priority, units};
 use quorate_sdk::names::Endpoint;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_data::build_check::{self, Unproven};
 use quorate_data::flags::ConfigFlags;
-use quorate_data::lock::is_locked;
+use quorate_data::host::signals::stop_on_signals;
+use quorate_data::node::lock::is_locked;
+use quorate_data::node::service_events;
 use quorate_data::program::Program;
-use quorate_data::service_events;
-use quorate_data::signals::stop_on_signals;
+use quorate_data::replay::build_check::{self, Unproven};
 use serde_json::json;
 use signal_hook::consts::SIGHUP;
 
@@ -86,7 +86,7 @@ pub(crate) fn run(
     let failure = builds.as_ref().and_then(|builds| trial::begin(builds, &args.config));
     let stop = Arc::new(AtomicBool::new(false));
     let settings = args.config.settings()?;
-    quorate_data::local_node::require_files(&settings)?;
+    quorate_data::node::local_node::require_files(&settings)?;
     let start =
         Start { args, builds: builds.clone(), failure: failure.clone(), stop: Arc::clone(&stop) };
     let outcome = serve(start, &settings, program, handler, messages);

@@ -11,12 +11,12 @@ use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
-use quorate_data::admin::NodeFlags;
-use quorate_data::confirmation::Confirmation;
+use quorate_data::node::admin::NodeFlags;
 use quorate_data::program::Program;
+use quorate_data::recovery::confirmation::Confirmation;
+use quorate_data::recovery::stopped_node::{force_stopped, look, survey_with_forks};
 use quorate_data::restore::{Job, Purpose, SourceFlags};
-use quorate_data::stopped_node::{force_stopped, look, survey_with_forks};
-use quorate_data::{accept_loss, discard};
+use quorate_data::{recovery::accept_loss, recovery::discard};
 use quorate_io::net::peer::Peer;
 use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
@@ -90,7 +90,12 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     if args.rebuild_state {
         let settings = target.local_settings("--rebuild-state")?;
-        return quorate_data::rebuild::run(settings, program, args.from_entry, confirmation);
+        return quorate_data::recovery::rebuild::run(
+            settings,
+            program,
+            args.from_entry,
+            confirmation,
+        );
     }
     if args.accept_loss {
         return accept_loss::run(target.local_settings("--accept-loss")?, confirmation, program);
@@ -101,7 +106,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         if let Some(found) = discard_running::surplus(target.admin(), &deadline)? {
             return discard_running::run(target.admin(), confirmation, found, args.all, &deadline);
         }
-        quorate_data::local_node::require_files(settings)?;
+        quorate_data::node::local_node::require_files(settings)?;
         let found = look(settings, program.service(&settings.group), args.all)?;
         return discard::run(settings, confirmation, program, &found);
     }
@@ -137,7 +142,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         ));
     }
     let settings = target.local_settings("recovering a stopped node")?;
-    quorate_data::local_node::require_files(settings)?;
+    quorate_data::node::local_node::require_files(settings)?;
 
     check_may_lead(args, settings)?;
     let service = || program.service(&settings.group);
@@ -159,7 +164,7 @@ fn check_may_lead(args: &Args, settings: &Settings) -> Result<(), Failure> {
         .node
         .config
         .file(None)
-        .is_ok_and(|file| quorate_data::layout::is_always_follower(&file));
+        .is_ok_and(|file| quorate_data::host::layout::is_always_follower(&file));
     if is_installed_so || delta_control::load(settings).map_err(Failure::usage)?.always_follower {
         return Err(Failure::refused(
             "DELTACONTROL_ALWAYS_SLAVE=YES keeps this node from leading, so it cannot become the \

@@ -11,7 +11,7 @@ use quorate_admin::protocol::views::{Accepted, Awaited};
 use quorate_admin::recovery::Progress;
 use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_data::admin::Admin;
+use quorate_data::node::admin::Admin;
 
 use crate::failure::Failure;
 

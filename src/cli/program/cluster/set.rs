@@ -11,7 +11,7 @@ use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::names::ExpiredNames;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
-use quorate_data::admin::NodeFlags;
+use quorate_data::node::admin::NodeFlags;
 use quorate_sdk::config::units;
 use serde_json::json;
 

@@ -15,8 +15,8 @@ use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
-use quorate_data::admin::{Admin, NodeFlags};
-use quorate_data::confirmation::ask_operator;
+use quorate_data::node::admin::{Admin, NodeFlags};
+use quorate_data::recovery::confirmation::ask_operator;
 use quorate_sdk::config::units;
 use serde_json::{Value, json};
 
@@ -270,13 +270,13 @@ impl Caller<'_> {
         let forks = if site.other_history.is_empty() {
             Vec::new()
         } else {
-            quorate_data::since_fork::of_running(self.node, self.deadline)
+            quorate_data::recovery::since_fork::of_running(self.node, self.deadline)
         };
         object["since_fork"] = json!(forks);
         let silent: Vec<_> =
             site.members.iter().filter(|it| !site.reachable.contains(it)).collect();
         let plan = |out: &mut dyn Write| {
-            quorate_data::since_fork::show(out, &forks)?;
+            quorate_data::recovery::since_fork::show(out, &forks)?;
             if !silent.is_empty() {
                 writeln!(
                     out,

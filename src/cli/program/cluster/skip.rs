@@ -8,7 +8,7 @@ use quorate_admin::protocol::{Refusal, Reply, Request, Route};
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::entry_id::EntryId;
-use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::node::admin::{Admin, NodeFlags};
 use quorate_runtime::node::{PauseError, pause_before};
 use quorate_sdk::config::units;
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorate_admin::terminal::complain;
-use quorate_data::admin::NodeFlags;
+use quorate_data::node::admin::NodeFlags;
 use quorate_sdk::config::units;
 use serde_json::json;
 

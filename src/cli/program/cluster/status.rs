@@ -13,8 +13,8 @@ use quorate_admin::upgrade::UpgradeState;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::counted;
 use quorate_base::text::escape;
-use quorate_data::admin::{NodeFlags, Target};
-use quorate_data::unanswered::Unanswered;
+use quorate_data::node::admin::{NodeFlags, Target};
+use quorate_data::node::unanswered::Unanswered;
 use serde::Serialize;
 use serde_json::{Map, Value};
 

@@ -9,8 +9,8 @@ use quorate_admin::protocol::views::{Accepted, StopStatus};
 use quorate_admin::protocol::{Request, Route};
 use quorate_admin::status::{GroupEnd, GroupStop, Role, Status};
 use quorate_admin::terminal::complain;
-use quorate_data::admin::{Admin, NodeFlags};
-use quorate_data::lock::is_locked;
+use quorate_data::node::admin::{Admin, NodeFlags};
+use quorate_data::node::lock::is_locked;
 use quorate_sdk::config::units;
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use quorate_admin::protocol::Request;
 use quorate_admin::status::Role;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
-use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::node::admin::{Admin, NodeFlags};
 use quorate_sdk::config::units;
 use serde_json::json;
 

@@ -10,7 +10,7 @@ use quorate_admin::upgrade::{UpgradeState, UpgradeStatus};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::levels::Capability;
 use quorate_base::text::{counted, escape};
-use quorate_data::admin::{Admin, NodeFlags};
+use quorate_data::node::admin::{Admin, NodeFlags};
 use quorate_sdk::config::units;
 use serde_json::json;
 

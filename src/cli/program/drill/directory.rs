@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_data::launcher::this_program;
+use quorate_data::host::launcher::this_program;
 use quorate_io::process::lock_holders::kill_shared_holders;
 use quorate_journal::backup::MANIFEST_NAME;
 use quorate_journal::state::node_state::NODE_STATE_NAME;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use quorate_base::types::{GroupId, NodeId};
-use quorate_data::free_ports::{free_doors, free_ports};
+use quorate_data::host::free_ports::{free_doors, free_ports};
 use quorate_inspect::bench::drive::{drill_id, drill_name};
 use quorate_io::random::random_u64;
 use quorate_sdk::client::file::ClientConfig;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use quorate_admin::terminal::complain;
 use quorate_base::frame::members::{ListedMember, MemberList, Solo};
 use quorate_base::types::NodeId;
-use quorate_data::stopped_node::logged_members;
+use quorate_data::recovery::stopped_node::logged_members;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::Disk;
 use quorate_journal::backup::Manifest;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorate_admin::status::{Status, VoterStatus};
 use quorate_base::text::escape;
-use quorate_data::admin::Admin;
+use quorate_data::node::admin::Admin;
 
 use super::directory::Membership;
 use super::files::Node;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use quorate_base::text::escape;
-use quorate_data::backup_space::backup_bytes;
+use quorate_data::backup::space::backup_bytes;
 use quorate_io::memory::available::available_bytes;
 use quorate_io::memory::hot_tier::free_bytes;
 use quorate_journal::backup::Manifest;

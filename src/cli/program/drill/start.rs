@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_data::backup::PaceFlags;
-use quorate_data::copy_settings::recorded;
+use quorate_data::backup::copy_settings::recorded;
 use quorate_data::flags::{ConfigFlags, SetFlags};
 use quorate_data::program::Program;
 use serde::Deserialize;

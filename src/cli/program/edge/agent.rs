@@ -11,7 +11,7 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_data::signals::stop_on_signals;
+use quorate_data::host::signals::stop_on_signals;
 use quorate_edge::agent::{EdgeOptions, LogKeeping, run_plain_edge};
 use quorate_monitoring::http::edge::run_edge_with_https;
 use quorate_sdk::names::Endpoint;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
-use quorate_data::signals::stop_on_signals;
+use quorate_data::host::signals::stop_on_signals;
 use quorate_edge::guard::{GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
 use quorate_handoff::{GuardAnswer, GuardQuestion, Token};
 use quorate_sdk::config::units;

@@ -12,8 +12,8 @@ use quorate_admin::protocol::views::{RecordAnswer, RecordKeys, read_or_default};
 use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{escape, read_to_string};
-use quorate_data::admin::NodeFlags;
-use quorate_data::unanswered::Unanswered;
+use quorate_data::node::admin::NodeFlags;
+use quorate_data::node::unanswered::Unanswered;
 use quorate_edge::api::admin::{LocationCaller, LocationError, location_order};
 use quorate_edge::api::format::{charge_text, write_incidents, write_locations};
 use quorate_edge::api::views::{

@@ -10,7 +10,7 @@ use quorate_admin::protocol::edges::Edge;
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
-use quorate_data::signals::stop_on_signals;
+use quorate_data::host::signals::stop_on_signals;
 use quorate_edge::api::admin::{LocationCaller, LocationError, location_order};
 use quorate_edge::api::requests::{ClientEnd, LocationRequest, RequestEnd};
 use quorate_edge::api::views::{

@@ -11,7 +11,7 @@ use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::output::StreamName;
 use quorate_base::text::escape;
-use quorate_data::fix_transcript::{Line, Transcript};
+use quorate_data::streams::fix_transcript::{Line, Transcript};
 use quorate_inspect::codec::Codec;
 use quorate_machine::service::{IdentityName, MessageKind};
 use quorate_sdk::client::file::ClientConfig;

@@ -5,7 +5,7 @@ mod list;
 mod messages;
 mod operate;
 
-use quorate_data::admin::NodeFlags;
+use quorate_data::node::admin::NodeFlags;
 use quorate_inspect::codec::Codec;
 use quorate_machine::service::fix_acceptor::{Action, SEQUENCE_NUMBER_MAX};
 use quorate_sdk::config::units;

@@ -12,7 +12,7 @@ use quorate_admin::protocol::views::Accepted;
 use quorate_admin::protocol::{Hex, Refusal, Request, Route};
 use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_data::admin::Admin;
+use quorate_data::node::admin::Admin;
 use quorate_io::random::random_u64;
 use quorate_machine::service::fix_acceptor::{Action, Ending, Ticket};
 use quorate_machine::service::{IdentityName, Rejection};

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_data::layout::STATE_DIR;
+use quorate_data::host::layout::STATE_DIR;
 use quorate_io::disk::links;
 use quorate_io::net::peer::user_number;
 use quorate_sdk::config::ConfigBuilder;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
 use quorate_base::text::escape;
-use quorate_data::layout::{EDGE_USER as USER, UNIT_DIR};
+use quorate_data::host::layout::{EDGE_USER as USER, UNIT_DIR};
 use quorate_edge::guard::GuardKey;
 use quorate_edge::net::secret::check_location_secret;
 use quorate_sdk::security::certificates::{Trust, WebCertificate};

@@ -23,7 +23,7 @@ use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::flags::directory;
-use quorate_data::layout::{CONFIG_DIR, staged_mark};
+use quorate_data::host::layout::{CONFIG_DIR, staged_mark};
 use quorate_data::program::{self, Program};
 
 use self::gateway::GatewayFiles;

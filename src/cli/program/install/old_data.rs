@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate_base::text::escape;
-use quorate_data::set_aside::{OldData, move_data, state_in};
+use quorate_data::recovery::set_aside::{OldData, move_data, state_in};
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::links;
 use quorate_io::disk::set_aside::{Successor, folders, next_folder};

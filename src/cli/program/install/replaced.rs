@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
-use quorate_data::layout;
+use quorate_data::host::layout;
 use quorate_data::program::Program;
 
 use super::host::{Access, Host};

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::{escape, read_to_string};
 use quorate_data::flags::directory;
-use quorate_data::layout;
-use quorate_data::set_aside::OldData;
+use quorate_data::host::layout;
+use quorate_data::recovery::set_aside::OldData;
 use quorate_io::disk::links;
 use quorate_sdk::config::{ConfigBuilder, Settings};
 

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use quorate_admin::terminal::complain;
 use quorate_base::text::escape;
-use quorate_data::layout::{self, ALWAYS_FOLLOWER, UNIT_DIR, drop_in};
+use quorate_data::host::layout::{self, ALWAYS_FOLLOWER, UNIT_DIR, drop_in};
 use quorate_data::program::{self, is_custom};
 use quorate_sdk::config::systemd::BackupSchedule;
 

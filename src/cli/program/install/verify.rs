@@ -10,8 +10,8 @@ use std::path::Path;
 
 use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate_data::build_check::{self, Unproven};
 use quorate_data::program::Program;
+use quorate_data::replay::build_check::{self, Unproven};
 use quorate_io::net::peer::Peer;
 use quorate_io::process::become_user;
 

@@ -73,6 +73,20 @@ capabilities! {
     OutputFetch = 4;
     /// Timers have their current limits.
     LargeTimerLimits = 4;
+    /// Sessions can have more commands in flight.
+    DeepReplies = 4;
+    /// Replies are hashed by the word.
+    WordDigests = 4;
+    /// The state hash covers the level.
+    HashedLevel = 4;
+    /// Rejections have details.
+    RejectionDetails = 4;
+    /// A forced recovery remembers the voters.
+    FormerVoters = 4;
+    /// Durability may differ between the nodes' files.
+    LoggedDurability = 4;
+    /// Forwarded commands keep their conditions.
+    ForwardedConditions = 4;
 
     /// A client can take a session over.
     SessionTakeover = 5;
@@ -88,6 +102,16 @@ capabilities! {
     RunsAfterUpgrade = 5;
     /// A run can mix sessions.
     MixedRuns = 5;
+    /// Typed services check their values and streams.
+    TypeChecks = 5;
+    /// A map's hash covers only what is stored.
+    ExactMapHashes = 5;
+    /// The event queue has 65,536 places.
+    RaisedEventQueue = 5;
+    /// Idle sessions release their replies.
+    ReleasedReplies = 5;
+    /// Members and edges state their release.
+    StatedReleases = 5;
 
     /// Commands in flight keep strict order when the engine rejects one.
     StrictOrder = 6, "../concepts/sessions-and-reads.md#back-pressure-and-order";
@@ -169,5 +193,12 @@ impl Capability {
     #[inline]
     pub const fn is_enabled_at(self, level: u64) -> bool {
         level >= self.level()
+    }
+
+    /// Whether a switch from the level `before` to the level `after` enables the capability.
+    #[must_use]
+    #[inline]
+    pub const fn is_enabled_between(self, before: u64, after: u64) -> bool {
+        !self.is_enabled_at(before) && self.is_enabled_at(after)
     }
 }

@@ -5,13 +5,12 @@
 
 use super::levels::Capability;
 use super::payload::GroupSetting;
+use super::setting_key::{FIRST_LIMIT, SettingKey};
 use crate::limits::{
     COMMAND_BYTES_MAX, EVENT_ROOM_MAX, NAME_ROOM_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX,
     SESSIONS_MAX, TIMER_ROOM_MAX,
 };
 
-/// The [`GroupSetting::key`] of the entry that raises the first limit. The other limits follow.
-const SETTING_FIRST_LIMIT: u32 = 0x170;
 /// The index of the service's first limit.
 const FIRST_OF_SERVICE: usize = 5;
 /// The number of limits that a service can have.
@@ -71,7 +70,7 @@ impl LimitId {
     /// The limit that an entry with this [`GroupSetting::key`] raises to its value.
     #[must_use]
     pub fn of_key(key: u32) -> Option<Self> {
-        let index = key.checked_sub(SETTING_FIRST_LIMIT)?;
+        let index = key.checked_sub(FIRST_LIMIT)?;
         (index < Self::COUNT as u32).then_some(Self(index as u8))
     }
 
@@ -134,7 +133,7 @@ impl LimitId {
     /// The fixed part of the entry that raises this limit. The operator's name follows it.
     #[must_use]
     pub fn entry(self, value: u64) -> GroupSetting {
-        let key = SETTING_FIRST_LIMIT + u32::from(self.0);
+        let key = SettingKey::RaiseLimit(self).number();
         GroupSetting { key: key.into(), reserved: 0.into(), value: value.into() }
     }
 }

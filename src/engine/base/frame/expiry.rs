@@ -4,11 +4,12 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::payload::{CommandPrefix, GroupSetting};
+use super::setting_key::SettingKey;
 use super::{FrameHeader, Kind};
 use crate::types::{ClientSequence, SessionId, Timestamp};
 
 /// The [`GroupSetting::key`] of the record.
-const SETTING_EXPIRY: u32 = 0x162;
+const SETTING_EXPIRY: u32 = SettingKey::Expiry.number();
 
 /// The start of the record. A digest of each command follows it.
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]

@@ -9,10 +9,11 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use super::controls::Who;
 use super::output::IdentityName;
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 use crate::limits::WHO_BYTES_MAX;
 
 /// The [`GroupSetting::key`] of an [`Operation`].
-const SETTING_FIX_OPERATION: u32 = 0x180;
+const SETTING_FIX_OPERATION: u32 = SettingKey::FixOperation.number();
 
 /// An operator's command for the session of one counterparty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,10 +5,11 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::controls::Who;
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 
-const SETTING_RELEASE: u32 = 0x190;
-const SETTING_DROP: u32 = 0x191;
-const SETTING_END_HOLD: u32 = 0x192;
+const SETTING_RELEASE: u32 = SettingKey::ReleaseCalls.number();
+const SETTING_DROP: u32 = SettingKey::DropCalls.number();
+const SETTING_END_HOLD: u32 = SettingKey::EndHold.number();
 
 /// What happens to held calls. `first` and `last` are event numbers, and both are included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,10 +4,11 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 use crate::types::SessionId;
 
 /// The [`GroupSetting::key`] of a [`HolderRecord`].
-const SETTING_HOLDER: u32 = 0x160;
+const SETTING_HOLDER: u32 = SettingKey::Takeover.number();
 
 /// The client that has taken a session over. Only its commands may follow in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,12 +5,13 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::output::IdentityName;
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 
 /// The [`GroupSetting::key`]s of the four changes.
-const SETTING_ISSUE: u32 = 0x110;
-const SETTING_REVOKE: u32 = 0x111;
-const SETTING_GRANT: u32 = 0x112;
-const SETTING_WITHDRAW: u32 = 0x113;
+const SETTING_ISSUE: u32 = SettingKey::Issue.number();
+const SETTING_REVOKE: u32 = SettingKey::Revoke.number();
+const SETTING_GRANT: u32 = SettingKey::Grant.number();
+const SETTING_WITHDRAW: u32 = SettingKey::Withdraw.number();
 
 /// A change of the identity table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

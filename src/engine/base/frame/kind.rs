@@ -27,7 +27,7 @@ pub enum Kind {
     Membership = 10,
     /// A location, system or module record, or a change of ownership.
     Location = 11,
-    /// A dynamic cluster setting.
+    /// A dynamic cluster setting, or another record of the engine. The module `setting_key` lists them.
     GroupSetting = 12,
 }
 

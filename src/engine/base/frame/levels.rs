@@ -1,7 +1,7 @@
 //! The cluster feature levels: what each adds, and the log entries that switch to them.
 //!
 //! Code asks `Capability` whether a feature is available. A numbered constant is for code about a
-//! level as a whole, such as its marker file or the version of its state image.
+//! level as a whole, such as its marker file or the version of its state image. `cargo rules` lists that code.
 //! `control::cluster::feature_level` decides when a cluster switches.
 
 use zerocopy::FromBytes;
@@ -67,6 +67,9 @@ pub const LEVEL_10: u64 = 10;
 pub const AUTOMATIC_LEVEL: u64 = LEVEL_4;
 /// The highest level that this build understands.
 pub const NEWEST_LEVEL: u64 = LEVEL_10;
+/// The highest level that a build may understand if it cannot describe itself.
+#[doc(hidden)]
+pub const UNDESCRIBED_LEVEL: u64 = LEVEL_5;
 
 /// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
 pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";

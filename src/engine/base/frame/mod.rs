@@ -39,6 +39,8 @@ pub mod output;
 pub mod payload;
 pub mod run;
 pub mod schema;
+#[doc(hidden)]
+pub mod setting_key;
 pub mod skip;
 pub mod versions;
 

@@ -9,11 +9,12 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use super::controls::Who;
 use super::output::IdentityName;
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 use crate::types::Timestamp;
 
-const SETTING_KEEP_NAME: u32 = 0x1A0;
-const SETTING_END_NAME: u32 = 0x1A1;
-const SETTING_EXPIRED_NAMES: u32 = 0x1A2;
+const SETTING_KEEP_NAME: u32 = SettingKey::KeepName.number();
+const SETTING_END_NAME: u32 = SettingKey::EndName.number();
+const SETTING_EXPIRED_NAMES: u32 = SettingKey::ExpiredNames.number();
 
 /// What becomes of a name's last number when its session expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

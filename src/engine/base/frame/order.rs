@@ -3,10 +3,11 @@
 use zerocopy::FromBytes;
 
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 use crate::types::SessionId;
 
 /// The [`GroupSetting::key`] of the record. Its value is the session id.
-const SETTING_STRICT_ORDER: u32 = 0x161;
+const SETTING_STRICT_ORDER: u32 = SettingKey::StrictOrder.number();
 
 /// After this record, no command of `session` is applied after one that the engine has rejected.
 #[must_use]

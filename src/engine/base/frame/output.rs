@@ -10,11 +10,12 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 #[doc(hidden)]
 pub use super::levels::OUTPUT_LEVEL;
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 use crate::limits::{IDENTITY_NAME_BYTES_MAX, PUBLIC_STREAM_NAME_BYTES_MAX};
 use crate::types::Generation;
 
 /// The [`GroupSetting::key`] of a [`LevelRecord`].
-pub const SETTING_FEATURE_LEVEL: u32 = 0x104;
+pub const SETTING_FEATURE_LEVEL: u32 = SettingKey::FeatureLevel.number();
 /// The size of a stored name, which is padded with zeros.
 pub const NAME_BYTES: usize = 32;
 

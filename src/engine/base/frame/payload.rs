@@ -4,6 +4,7 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::setting_key::SettingKey;
 use crate::limits::COMMAND_PREFIX_BYTES;
 
 /// [`super::Kind::TermStart`].
@@ -109,7 +110,7 @@ pub struct GroupSetting {
 }
 
 /// [`GroupSetting::key`] of no control: the group stops behind this entry, whose value is 0.
-pub const SETTING_GROUP_STOPS: u32 = 0x100;
+pub const SETTING_GROUP_STOPS: u32 = SettingKey::StopCluster.number();
 
 const _: () = assert!(size_of::<CommandPrefix>() == COMMAND_PREFIX_BYTES);
 const _: () = assert!(

@@ -6,10 +6,11 @@
 use zerocopy::FromBytes;
 
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 use crate::limits::SCHEMA_BYTES_MAX;
 
 /// The [`GroupSetting::key`] of a part.
-pub const SETTING_SCHEMA: u32 = 0x150;
+pub const SETTING_SCHEMA: u32 = SettingKey::Schema.number();
 const PART_BYTES_MAX: usize = 1536;
 
 /// One part of a schema.

@@ -7,14 +7,15 @@ use super::controls::Who;
 use super::entry_id::EntryId;
 use super::fix_operation::Operation;
 use super::payload::GroupSetting;
+use super::setting_key::SettingKey;
 use super::{FrameHeader, Kind};
 use crate::limits::WHO_BYTES_MAX;
 use crate::types::{Chain, Position, Sequence};
 
 /// The [`GroupSetting::key`] of a skip record.
-const SETTING_SKIP: u32 = 0x102;
+const SETTING_SKIP: u32 = SettingKey::Skip.number();
 /// The [`GroupSetting::key`] of a resume record.
-const SETTING_RESUME: u32 = 0x103;
+const SETTING_RESUME: u32 = SettingKey::Resume.number();
 /// The most entries that a group can skip: control datagrams carry the count in seven bits.
 pub const SKIPPED_MAX: usize = 127;
 

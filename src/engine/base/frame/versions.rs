@@ -8,11 +8,12 @@ use zerocopy::FromBytes;
 
 use super::capacity::how_to_make_room;
 use super::payload::{GroupSetting, TermStart};
+use super::setting_key::SettingKey;
 use super::{FrameHeader, Kind};
 use crate::types::Sequence;
 
 /// The [`GroupSetting::key`] of the entry that raises the service version to its value.
-pub const SETTING_SERVICE_VERSION: u32 = 0x101;
+pub const SETTING_SERVICE_VERSION: u32 = SettingKey::ServiceVersion.number();
 /// The name of that setting in `quorate set`.
 pub const SERVICE_VERSION_NAME: &str = "service-version";
 

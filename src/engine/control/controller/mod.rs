@@ -71,9 +71,7 @@ use crate::monitor::view::View;
 use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::sites::progress::Progress;
 use crate::sites::switch::Switch;
-use quorate_base::frame::levels::{
-    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NAMES_LEVEL, SERVICE_LEVEL,
-};
+use quorate_base::frame::levels::{BACKLOG_LIMIT_LEVEL, Capability, NAMES_LEVEL, SERVICE_LEVEL};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::link::{ControlToCore, CoreToControl, ListInForce, ListRequest, Shared};
@@ -414,7 +412,7 @@ impl Controller {
         }
         self.tick_forced_recovery(now);
         self.limit_intake(now);
-        if self.levels.in_use() >= LEVEL_5
+        if Capability::RaisedLimits.is_enabled_at(self.levels.in_use())
             && let Some(report) = self.limits.take_report(now)
         {
             // Every member gets the report, so that a new leader has it already.
@@ -467,7 +465,7 @@ impl Controller {
     fn tick_forced_recovery(&mut self, now: Nanos) {
         self.overwrite.tick(now, &self.election, &self.view);
         self.update_history().tick();
-        if self.levels.in_use() >= LEVEL_7
+        if Capability::DiscardReports.is_enabled_at(self.levels.in_use())
             && let Some(leader) = self.history().speaks_for().filter(|leader| *leader != self.own)
             && let Some(report) = self.discards.due(now)
         {
@@ -503,7 +501,7 @@ impl Controller {
         let led = self.election.role().filter(|_| self.election.leads() && commit > applied);
         let (unapplied, timeout_ns) =
             (led.map(|it| (it, commit)), self.election.leader_timeout_ns());
-        if self.levels.in_use() >= LEVEL_6
+        if Capability::StallNotice.is_enabled_at(self.levels.in_use())
             && let Some(notice) = self.stalls.notice(now, core, unapplied, timeout_ns)
         {
             self.broadcast(&Datagram::Stall(self.own, notice));
@@ -519,7 +517,7 @@ impl Controller {
     }
 
     fn few_voters(&self) -> Option<(usize, usize)> {
-        if self.levels.in_use() < LEVEL_4 {
+        if !Capability::FormerVoters.is_enabled_at(self.levels.in_use()) {
             return self.members.few_voters();
         }
         let list = self.members.list();

@@ -14,7 +14,7 @@ use crate::membership::changes::{Changes, MembershipChange};
 use crate::message::PreVoteReply;
 use crate::output::Output;
 use quorate_base::frame::controls::{GroupControl, Who};
-use quorate_base::frame::levels::{LEVEL_4, OUTPUT_LEVEL};
+use quorate_base::frame::levels::{Capability, OUTPUT_LEVEL};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::link::{ControlToCore, Durability};
@@ -67,7 +67,7 @@ impl Controller {
 
     /// An operator has changed the durability in the log, so the nodes' files need not agree on it.
     pub fn ignore_configured_durability(&mut self) {
-        if self.levels.in_use() >= LEVEL_4 {
+        if Capability::LoggedDurability.is_enabled_at(self.levels.in_use()) {
             self.validator.set_constants(self.validator.constants().durability_by_log());
         }
     }

@@ -25,7 +25,7 @@ use super::file::{file_bytes, write_zeroes};
 use super::recycling;
 use crate::space::reclaim;
 use crate::storage::{Disk, DurableFile, HotTier, segment_name};
-use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::levels::Capability;
 use quorate_base::limits::HOT_SEGMENTS_MAX;
 use quorate_base::link::{AllocatorLink, SegmentOpened, SegmentReady, Shared, mail};
 use quorate_base::mutants::Mutants;
@@ -391,7 +391,8 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
 
     fn populate(&mut self, offset: u64) -> io::Result<Stage<D::File, H::Memory, H::View>> {
         // The tools of older releases take any byte after the end of a hot segment's frames for damage.
-        let allows_stale = self.shared.words().feature_level.load(Ordering::Relaxed) >= LEVEL_7;
+        let allows_stale = Capability::UnzeroedSegments
+            .is_enabled_at(self.shared.words().feature_level.load(Ordering::Relaxed));
         let is_reused = offset == 0 && allows_stale && self.hot.reuse(self.next);
         if !is_reused {
             if offset == 0 {

@@ -188,7 +188,7 @@ impl<'a> Context<'a> {
     }
     /// Whether the rules of feature level 4 apply, as they do without an engine.
     #[cfg(feature = "typed")]
-    pub(crate) fn has_level_4(&self) -> bool {
+    pub(crate) fn limits_nesting(&self) -> bool {
         self.effects.is_none_or(|effects| effects.borrow().timers.are_raised)
     }
     /// Whether a typed service checks its values and streams: from feature level 5, and without an

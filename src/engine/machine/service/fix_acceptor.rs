@@ -30,7 +30,7 @@ pub trait FixAcceptor {
     fn note_earlier_loss(&mut self, _context: &Context<'_>, _party: IdentityName) {}
     /// Gives each dialled session the rules of feature level 9, and commits the changes.
     #[doc(hidden)]
-    fn enter_level_9(&mut self, _context: &Context<'_>, _began_at_level_8: bool) {}
+    fn start_standard_answers(&mut self, _context: &Context<'_>, _began_with_evidence: bool) {}
     /// Gives each dialled session its register of orders, and commits the changes.
     #[doc(hidden)]
     fn start_registers(&mut self, _context: &Context<'_>) {}

@@ -7,7 +7,7 @@
 use core::cell::Cell;
 
 thread_local! {
-    static HAS_LEVEL_5: Cell<bool> = const { Cell::new(false) };
+    static HAS_EXACT_HASHES: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Lasts while the service applies an entry. Scopes do not nest.
@@ -16,15 +16,15 @@ pub(crate) struct LevelScope(());
 
 impl LevelScope {
     #[inline(always)]
-    pub(crate) fn enter(has_level_5: bool) -> Self {
-        set(has_level_5);
+    pub(crate) fn enter(has_exact_hashes: bool) -> Self {
+        set(has_exact_hashes);
         Self(())
     }
 
     /// Whether this thread is applying an entry at feature level 5 or later.
     #[cfg(feature = "typed")]
-    pub(crate) fn has_level_5() -> bool {
-        HAS_LEVEL_5.get()
+    pub(crate) fn has_exact_hashes() -> bool {
+        HAS_EXACT_HASHES.get()
     }
 }
 
@@ -36,8 +36,8 @@ impl Drop for LevelScope {
 }
 
 #[inline(always)]
-fn set(has_level_5: bool) {
+fn set(has_exact_hashes: bool) {
     if cfg!(feature = "typed") {
-        HAS_LEVEL_5.with(|cell| cell.set(has_level_5));
+        HAS_EXACT_HASHES.with(|cell| cell.set(has_exact_hashes));
     }
 }

@@ -18,7 +18,7 @@ use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
 use super::schema::TypeRules;
-use quorate_base::frame::levels::{Capability, LEVEL_5};
+use quorate_base::frame::levels::Capability;
 use quorate_base::limits::{EVENT_BYTES_MAX, EVENTS_DEFAULT, EVENTS_MAX, RAISED_EVENTS_MAX};
 use quorate_base::link::EventKey;
 use quorate_base::types::{GroupId, SessionId};
@@ -102,7 +102,7 @@ pub struct Outbox {
 
 /// Only the standard limit is raised. Any other one belongs to a test that wants to reach it.
 fn initial_limit(base_max: usize, level: u64) -> usize {
-    if base_max != EVENTS_MAX || level < LEVEL_5 {
+    if base_max != EVENTS_MAX || !Capability::RaisedEventQueue.is_enabled_at(level) {
         base_max
     } else if Capability::LargeEventQueue.is_enabled_at(level) {
         EVENTS_DEFAULT
@@ -114,7 +114,7 @@ fn initial_limit(base_max: usize, level: u64) -> usize {
 impl Clone for Outbox {
     /// The copy reserves as much memory as a new one.
     fn clone(&self) -> Self {
-        self.copy_with_room(initial_limit(self.base_max, LEVEL_5))
+        self.copy_with_room(initial_limit(self.base_max, Capability::RaisedEventQueue.level()))
     }
 }
 
@@ -129,7 +129,7 @@ impl Outbox {
     #[must_use]
     pub fn new(events_max: usize) -> Self {
         assert!(events_max.is_power_of_two(), "events_max");
-        let reserved = initial_limit(events_max, LEVEL_5);
+        let reserved = initial_limit(events_max, Capability::RaisedEventQueue.level());
         let raised_max = initial_limit(events_max, Capability::LargeEventQueue.level());
         Self {
             slots: Slots::new(reserved),
@@ -403,6 +403,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_base::frame::levels::LEVEL_5;
 
     #[test]
     fn events_are_numbered_kept_in_order_and_go_at_the_cursor() {

@@ -15,14 +15,14 @@ const KEYS: [u64; 3] = [0xBB67_AE85_84CA_A73B, 0x3C6E_F372_FE94_F82B, 0xA54F_F53
 /// detects mistakes, and is not cryptographic.
 #[inline(always)]
 #[must_use]
-pub(super) fn command_digest(kind: Kind, bytes: &[u8], has_level_7: bool) -> u32 {
+pub(super) fn command_digest(kind: Kind, bytes: &[u8], has_fast_digests: bool) -> u32 {
     let digest = match (bytes.first_chunk(), bytes.last_chunk()) {
         (Some(front), Some(back)) if bytes.len() <= 32 => {
             let ([first, second], [third, fourth]) = (words(front), words(back));
             let half = fold(first ^ KEYS[0], second ^ KEYS[1]);
             fold(half ^ third, fourth ^ KEYS[2]) as u32 ^ bytes.len() as u32
         }
-        _ => of_any_length(bytes, has_level_7),
+        _ => of_any_length(bytes, has_fast_digests),
     };
     if kind == Kind::CommandBatch { !digest } else { digest }
 }
@@ -30,21 +30,21 @@ pub(super) fn command_digest(kind: Kind, bytes: &[u8], has_level_7: bool) -> u32
 /// The digests that a command may have been stored with. The table does not record the level at which it was applied.
 #[must_use]
 pub fn possible_digests(kind: Kind, bytes: &[u8]) -> [u32; 2] {
-    [false, true].map(|has_level_7| command_digest(kind, bytes, has_level_7))
+    [false, true].map(|has_fast_digests| command_digest(kind, bytes, has_fast_digests))
 }
 
 /// Version 3 of rapidhash, whose results are the same on every platform and in every release of its crate.
 #[inline(always)]
-pub(super) fn level_7_digest(bytes: &[u8]) -> u64 {
+pub(super) fn fast_digest(bytes: &[u8]) -> u64 {
     rapidhash_v3_inline::<true, false, false>(bytes, &DEFAULT_RAPID_SECRETS)
 }
 
 /// Marked as cold only so that the inlined case needs no jump.
 #[cold]
 #[inline(never)]
-fn of_any_length(bytes: &[u8], has_level_7: bool) -> u32 {
-    if has_level_7 {
-        level_7_digest(bytes) as u32
+fn of_any_length(bytes: &[u8], has_fast_digests: bool) -> u32 {
+    if has_fast_digests {
+        fast_digest(bytes) as u32
     } else if bytes.len() < LONG_BYTES {
         Fingerprint::new(0xD16E).bytes(bytes).finish() as u32
     } else {
@@ -72,24 +72,24 @@ mod tests {
 
     #[test]
     fn kind_length_and_every_bit_change_the_digest() {
-        for (fill, has_level_7) in
+        for (fill, has_fast_digests) in
             [(0, false), (0x5A, false), (0xFF, false), (0, true), (0xFF, true)]
         {
             let mut seen = BTreeSet::new();
             for length in (0..=40).chain([LONG_BYTES - 1, LONG_BYTES]) {
                 let mut bytes = vec![fill; length];
                 assert!(
-                    seen.insert(command_digest(Kind::Command, &bytes, has_level_7)),
+                    seen.insert(command_digest(Kind::Command, &bytes, has_fast_digests)),
                     "{length}"
                 );
                 assert!(
-                    seen.insert(command_digest(Kind::CommandBatch, &bytes, has_level_7)),
+                    seen.insert(command_digest(Kind::CommandBatch, &bytes, has_fast_digests)),
                     "{length}"
                 );
                 for bit in 0..8 * length {
                     bytes[bit / 8] ^= 1 << (bit % 8);
                     assert!(
-                        seen.insert(command_digest(Kind::Command, &bytes, has_level_7)),
+                        seen.insert(command_digest(Kind::Command, &bytes, has_fast_digests)),
                         "{length}: {bit}"
                     );
                     bytes[bit / 8] = fill;

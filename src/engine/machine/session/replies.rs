@@ -6,12 +6,12 @@ use core::ops::Range;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use super::chunk_store::ChunkStore;
-use super::digest::level_7_digest;
+use super::digest::fast_digest;
 use super::pages::Pages;
 use super::reply_ring::ReplyRing;
 use crate::service::Rejection;
 use crate::service::hash::{Fingerprint, mix};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_7};
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::limits::REPLY_CHUNK_BYTES;
 use quorate_base::types::Sequence;
@@ -240,7 +240,7 @@ impl Arena {
         command: u64,
         omitted: u64,
     ) -> u64 {
-        if self.level >= LEVEL_4
+        if Capability::WordDigests.is_enabled_at(self.level)
             && kept.is_short()
             && let Some(front) = self.ring.written().first_chunk()
         {
@@ -291,11 +291,15 @@ impl Arena {
     #[inline(always)]
     pub(super) fn digest(&self, kept: &Kept, command: u64, bytes: &[u8]) -> u64 {
         let start = || Fingerprint::new(command).pair(kept.sequence, kept.answer.into());
-        match (self.level, bytes.len()) {
-            (LEVEL_4.., ..=SHORT_BYTES) => kept.short_digest(command, &kept.short),
-            (LEVEL_7.., _) => start().word(level_7_digest(bytes)).finish(),
-            (LEVEL_4.., LONG_BYTES..) => start().long_bytes(bytes).finish(),
-            _ => start().bytes(bytes).finish(),
+        let has_words = Capability::WordDigests.is_enabled_at(self.level);
+        if has_words && bytes.len() <= SHORT_BYTES {
+            kept.short_digest(command, &kept.short)
+        } else if Capability::FastDigests.is_enabled_at(self.level) {
+            start().word(fast_digest(bytes)).finish()
+        } else if has_words && bytes.len() >= LONG_BYTES {
+            start().long_bytes(bytes).finish()
+        } else {
+            start().bytes(bytes).finish()
         }
     }
     /// See [`ReplyRing::advance`].

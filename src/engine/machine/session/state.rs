@@ -7,10 +7,12 @@ mod commands;
 mod expiries;
 mod fix_operations;
 mod history;
+mod image_version;
 mod limits;
 mod named;
 mod owned_names;
 mod results;
+mod settings;
 mod timers;
 
 use core::cell::{Ref, RefCell};
@@ -19,6 +21,7 @@ use std::io::{self, Read, Write};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 pub use self::commands::{Pace, Reach};
+use self::image_version::{MAGIC, VERSION_WITH_LIMITS, level_of, read_version};
 use self::limits::Limits;
 use self::timers::Waiting;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
@@ -26,11 +29,11 @@ use super::locations::Locations;
 use super::names::Names;
 use super::replies::Answer;
 use super::schema::RecordedSchema;
-use super::table::{Order, SessionLimits, Sessions, Verdict};
+use super::table::{SessionLimits, Sessions, Verdict};
 use crate::service::hash::Fingerprint;
 use crate::service::identities::Identities;
 use crate::service::image::{
-    ImageError, read_limit, read_start_of, read_words, require, write_start, write_words,
+    ImageError, read_limit, read_words, require, write_start, write_words,
 };
 use crate::service::level_scope::LevelScope;
 use crate::service::output::Output;
@@ -44,31 +47,19 @@ use crate::service::schema::{
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
 };
-use quorate_base::frame::capacity::{LimitId, PerLimit};
+use quorate_base::frame::capacity::PerLimit;
 use quorate_base::frame::controls::{GroupControl, InForce, Who};
-use quorate_base::frame::expiry::Expiry;
-use quorate_base::frame::fix_operation::Operation;
-use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::history::HistoryFacts;
-use quorate_base::frame::holder::HolderRecord;
-use quorate_base::frame::identities::{Change, ChangeRecord, SessionCredential};
-use quorate_base::frame::levels::{
-    Capability, IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6,
-    IMAGE_VERSION_AT_LEVEL_7, IMAGE_VERSION_AT_LEVEL_8, IMAGE_VERSION_AT_LEVEL_9,
-    IMAGE_VERSION_AT_LEVEL_10, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10,
-    OUTPUT_LEVEL, switched_level,
-};
+use quorate_base::frame::identities::SessionCredential;
+use quorate_base::frame::levels::{Capability, OUTPUT_LEVEL, switched_level};
 use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
 use quorate_base::frame::locations::Record;
-use quorate_base::frame::members::{LIST_IMAGE, ListImage, MemberList};
-use quorate_base::frame::names::NameChange;
-use quorate_base::frame::order::strict_order_in;
-use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
-use quorate_base::frame::payload::{GroupSetting, SessionClose, SessionOpen, TermStart};
+use quorate_base::frame::members::{ListImage, MemberList};
+use quorate_base::frame::payload::{SessionClose, SessionOpen, TermStart};
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::frame::skip::Skipped;
-use quorate_base::frame::versions::{ApplyStop, SETTING_SERVICE_VERSION, VersionRange};
+use quorate_base::frame::versions::{ApplyStop, VersionRange};
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::limits::{EVENTS_MAX, REPLY_BYTES_MAX, TIMERS_MAX};
 use quorate_base::mutants::{Mutant, Mutants};
@@ -76,41 +67,9 @@ use quorate_base::types::{
     Chain, ClientSequence, Generation, Position, Sequence, SessionId, Term, Timestamp,
 };
 
-const MAGIC: [u8; 4] = IMAGE_MAGIC;
-/// The image version at feature level 5, once a limit has been raised.
-const VERSION_WITH_LIMITS: u32 = 10;
-/// The image version at feature level 5 otherwise.
-const VERSION: u32 = IMAGE_VERSION_AT_LEVEL_5;
-/// The image version at feature level 4.
-const VERSION_AT_LEVEL_4: u32 = 8;
-/// The image version at feature level 3.
-const VERSION_AT_LEVEL_3: u32 = 7;
-/// The image version below feature level 3, which older releases read.
-const VERSION_WITHOUT_OUTPUT: u32 = 6;
-const _: () = assert!(LIST_IMAGE.start == MAGIC.len() + size_of_val(&VERSION));
 /// What stands between the start of an image and its locations: the member list, five words, and seven for each control.
 const BEFORE_LOCATIONS_BYTES: usize =
     size_of::<ListImage>() + size_of::<u64>() * (5 + 7 * GroupControl::COUNT);
-
-/// Reads the start of an image, and returns its version.
-fn read_version(reader: &mut dyn Read) -> io::Result<u32> {
-    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_10)
-}
-
-/// The feature level that an image version stands for.
-const fn level_of(version: u32) -> u64 {
-    match version {
-        IMAGE_VERSION_AT_LEVEL_10.. => LEVEL_10,
-        IMAGE_VERSION_AT_LEVEL_9 => LEVEL_9,
-        IMAGE_VERSION_AT_LEVEL_8 => LEVEL_8,
-        IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
-        IMAGE_VERSION_AT_LEVEL_6 => LEVEL_6,
-        VERSION.. => LEVEL_5,
-        VERSION_AT_LEVEL_4 => LEVEL_4,
-        VERSION_AT_LEVEL_3 => OUTPUT_LEVEL,
-        _ => 0,
-    }
-}
 
 /// The locations in what [`State::snapshot`] wrote, whichever service the rest of it is of.
 ///
@@ -127,7 +86,7 @@ pub fn read_locations(reader: &mut dyn Read) -> io::Result<Locations> {
 /// # Errors
 /// As [`State::restore`].
 pub fn read_schema(reader: &mut dyn Read) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
-    if level_of(read_version(reader)?) < LEVEL_4 {
+    if !Capability::Schemas.is_enabled_at(level_of(read_version(reader)?)) {
         return Ok(None);
     }
     locations_after_level(reader)?;
@@ -242,7 +201,7 @@ pub struct State<S> {
     effects: RefCell<Effects>,
     output: RefCell<Output>,
     identities: Identities,
-    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_10`]. The state does not record levels 1 and 2.
+    /// 0, or at least [`OUTPUT_LEVEL`]. The state does not record levels 1 and 2.
     feature_level: u64,
     /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
     allows_runs: bool,
@@ -415,7 +374,9 @@ impl<S: Service> State<S> {
     /// Sets the limits on timers and events that belong to the feature level.
     fn select_limits_of_effects(&mut self) {
         let effects = self.effects.get_mut();
-        effects.timers.use_raised_limits(self.feature_level >= LEVEL_4);
+        effects
+            .timers
+            .use_raised_limits(Capability::LargeTimerLimits.is_enabled_at(self.feature_level));
         effects.outbox.use_level(self.feature_level);
     }
     /// See `Outbox::take_burst`.
@@ -436,7 +397,7 @@ impl<S: Service> State<S> {
     pub fn has_collected(&mut self) -> bool {
         self.output.get_mut().exceeds(0)
     }
-    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_10`].
+    /// The level that the applied entries have switched to: 0, or at least [`OUTPUT_LEVEL`].
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
@@ -447,7 +408,7 @@ impl<S: Service> State<S> {
     pub fn allows_runs(&self) -> bool {
         self.allows_runs
     }
-    /// The feature level of the first entry, or 0 if that was below [`LEVEL_8`]. It tells a new
+    /// The feature level of the first entry, or 0 if that was below level 8. It tells a new
     /// cluster from an upgraded one, which keeps the behaviour that its operators know.
     #[doc(hidden)]
     #[inline]
@@ -455,12 +416,12 @@ impl<S: Service> State<S> {
         self.founding_level
     }
     fn update_allows_runs(&mut self) {
-        self.allows_runs |= self.feature_level >= LEVEL_5
+        self.allows_runs |= Capability::RunsAfterUpgrade.is_enabled_at(self.feature_level)
             || self.output.get_mut().lineage().first_entry() == Some(Sequence(1));
     }
     /// Call it whenever the feature level or the recorded schema has changed.
     fn update_type_rules(&mut self) {
-        let has_level = self.feature_level >= LEVEL_5;
+        let has_level = Capability::TypeChecks.is_enabled_at(self.feature_level);
         self.effects.get_mut().outbox.type_rules = TypeRules {
             are_relaxed: !(has_level && self.checks_types),
             limits: self.schema.bind(has_level),
@@ -604,10 +565,10 @@ impl<S: Service> State<S> {
                 .and_then(|()| reply.write(self.service().name().as_bytes()));
         }
         for (level, query, answer) in [
-            (LEVEL_6, LEVEL_6_QUERY, LEVEL_6_ANSWER),
-            (LEVEL_7, LEVEL_7_QUERY, LEVEL_7_ANSWER),
-            (LEVEL_8, LEVEL_8_QUERY, LEVEL_8_ANSWER),
-            (LEVEL_9, LEVEL_9_QUERY, LEVEL_9_ANSWER),
+            (Capability::FixDelivery.level(), LEVEL_6_QUERY, LEVEL_6_ANSWER),
+            (Capability::DialledQueue.level(), LEVEL_7_QUERY, LEVEL_7_ANSWER),
+            (Capability::DialledEvidence.level(), LEVEL_8_QUERY, LEVEL_8_ANSWER),
+            (Capability::StandardAnswers.level(), LEVEL_9_QUERY, LEVEL_9_ANSWER),
         ] {
             if let Some(command) = request.strip_prefix(query) {
                 let admits =
@@ -696,7 +657,8 @@ impl<S: Service> State<S> {
     ) -> Outcome {
         let entry = self.stamp();
         self.history.apply(kind, term, entry, time_before, payload);
-        let _scope = LevelScope::enter(self.feature_level >= LEVEL_5);
+        let _scope =
+            LevelScope::enter(Capability::ExactMapHashes.is_enabled_at(self.feature_level));
         match kind {
             Kind::SessionOpen => self.open(payload, skip),
             Kind::SessionClose => self.close(payload, skip),
@@ -725,7 +687,7 @@ impl<S: Service> State<S> {
                 }
                 Err(_) => Outcome::Malformed,
             },
-            Kind::GroupSetting => self.set(payload, skip),
+            Kind::GroupSetting => settings::apply(self, payload, skip),
         }
     }
     /// Fingerprint of all of it: equal on all nodes at one sequence.
@@ -745,7 +707,7 @@ impl<S: Service> State<S> {
             hash =
                 hash.word(self.output.borrow().state_hash()).word(self.identities().state_hash());
         }
-        if self.feature_level >= LEVEL_4 {
+        if Capability::HashedLevel.is_enabled_at(self.feature_level) {
             hash = hash.word(self.feature_level | self.founding_level << 32);
         }
         if self.sessions.holders_hash() != 0 {
@@ -769,18 +731,7 @@ impl<S: Service> State<S> {
     /// # Errors
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        let version = match self.feature_level {
-            LEVEL_10.. => IMAGE_VERSION_AT_LEVEL_10,
-            LEVEL_9 => IMAGE_VERSION_AT_LEVEL_9,
-            LEVEL_8 => IMAGE_VERSION_AT_LEVEL_8,
-            LEVEL_7 => IMAGE_VERSION_AT_LEVEL_7,
-            LEVEL_6 => IMAGE_VERSION_AT_LEVEL_6,
-            _ if self.limits.hash != 0 => VERSION_WITH_LIMITS,
-            LEVEL_5 => VERSION,
-            LEVEL_4 => VERSION_AT_LEVEL_4,
-            OUTPUT_LEVEL => VERSION_AT_LEVEL_3,
-            _ => VERSION_WITHOUT_OUTPUT,
-        };
+        let version = image_version::of_level(self.feature_level, self.limits.hash != 0);
         write_start(writer, MAGIC, version)?;
         writer.write_all(ListImage::new(self.members).as_bytes())?;
         write_words(
@@ -799,7 +750,7 @@ impl<S: Service> State<S> {
             write_words(writer, &by.words())?;
         }
         self.locations.snapshot(writer)?;
-        if self.feature_level >= LEVEL_4 {
+        if Capability::Schemas.is_enabled_at(self.feature_level) {
             self.schema.snapshot(writer)?;
         }
         if version >= VERSION_WITH_LIMITS {
@@ -809,20 +760,22 @@ impl<S: Service> State<S> {
             write_words(writer, &[self.founding_level])?;
         }
         self.sessions.snapshot(writer)?;
-        if self.feature_level >= LEVEL_5 {
+        if Capability::SessionTakeover.is_enabled_at(self.feature_level) {
             self.sessions.snapshot_takeovers(writer)?;
         }
-        if self.feature_level >= LEVEL_6 {
+        if Capability::StrictOrder.is_enabled_at(self.feature_level) {
             self.sessions.snapshot_orders(writer)?;
         }
         self.effects.borrow().snapshot(writer)?;
-        if self.feature_level >= LEVEL_7 {
+        if Capability::OrderedTimers.is_enabled_at(self.feature_level) {
             self.waiting_timer.snapshot(writer)?;
+        }
+        if Capability::KeptNames.is_enabled_at(self.feature_level) {
             self.names.snapshot(writer)?;
         }
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.borrow().snapshot(writer)?;
-            if self.feature_level >= LEVEL_4 {
+            if Capability::MessageOrigins.is_enabled_at(self.feature_level) {
                 self.output.borrow().snapshot_lineage(writer)?;
             }
             self.identities().snapshot(writer)?;
@@ -901,7 +854,7 @@ impl<S: Service> State<S> {
         }
         self.locations.restore(reader)?;
         self.schema = RecordedSchema::new(self.schema.build());
-        if self.feature_level >= LEVEL_4 {
+        if Capability::Schemas.is_enabled_at(self.feature_level) {
             self.schema.restore(reader)?;
         }
         if let Some(why) = self.schema.conflict(self.sequence).filter(|_| checks_build) {
@@ -924,25 +877,28 @@ impl<S: Service> State<S> {
         require(self.founding_level <= self.feature_level, "founding level", self.founding_level)?;
         self.sessions.use_level(self.feature_level, &mut self.scratch);
         self.sessions.restore(reader)?;
-        if self.feature_level >= LEVEL_5 {
+        if Capability::SessionTakeover.is_enabled_at(self.feature_level) {
             self.sessions.restore_takeovers(reader)?;
         }
-        if self.feature_level >= LEVEL_6 {
+        if Capability::StrictOrder.is_enabled_at(self.feature_level) {
             self.sessions.restore_orders(reader)?;
         }
         self.verifier.restored(self.sequence, self.sessions.all_replies());
         self.select_limits_of_effects();
         self.effects.get_mut().restore(reader)?;
-        self.waiting_timer =
-            if self.feature_level >= LEVEL_7 { Waiting::read(reader)? } else { Waiting::NONE };
+        self.waiting_timer = if Capability::OrderedTimers.is_enabled_at(self.feature_level) {
+            Waiting::read(reader)?
+        } else {
+            Waiting::NONE
+        };
         self.names.clear();
-        if self.feature_level >= LEVEL_7 {
+        if Capability::KeptNames.is_enabled_at(self.feature_level) {
             self.names.restore(reader, self.has_owned_names())?;
         }
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().restore(reader)?;
-            if self.feature_level >= LEVEL_4 {
+            if Capability::MessageOrigins.is_enabled_at(self.feature_level) {
                 self.output.get_mut().restore_lineage(reader)?;
             }
             self.identities = Identities::read(reader)?;
@@ -964,86 +920,6 @@ impl<S: Service> State<S> {
         self.controls.iter().fold(Fingerprint::new(0xC0), hash).finish()
     }
 
-    /// What says again what holds already changes nothing: neither who wanted it, nor when.
-    fn set(&mut self, payload: &[u8], skip: bool) -> Outcome {
-        let Ok((setting, who)) = GroupSetting::ref_from_prefix(payload) else {
-            return Outcome::Malformed;
-        };
-        if let Some(expiry) = Expiry::read(payload).filter(|_| self.has_deadlines()) {
-            self.expire_commands(expiry);
-            return Outcome::None;
-        }
-        if self.feature_level >= LEVEL_5
-            && let Some(record) = HolderRecord::read(payload)
-        {
-            let id = record.session();
-            // A client that is only recorded again stays halted.
-            let is_other = self.sessions.holder(id).is_none_or(|it| it.client != record.client());
-            if is_other && record.resets_order() {
-                self.sessions.set_order(id, Order::Loose);
-            }
-            if record.is_named() && self.feature_level >= LEVEL_7 {
-                self.note_name(id);
-            }
-            let nonce = self.sessions.set_holder(id, record.holder());
-            return nonce.map_or(Outcome::None, |nonce| Outcome::SessionOpened { id, nonce });
-        }
-        if self.feature_level >= LEVEL_6
-            && let Some(id) = strict_order_in(payload).filter(|id| !self.sessions.is_strict(*id))
-        {
-            self.sessions.set_order(id, Order::Strict);
-        }
-        if self.feature_level >= LEVEL_7
-            && let Some((decision, _)) = Decision::read(payload)
-        {
-            self.effects.get_mut().outbox.decide(decision);
-        }
-        let value = setting.value.get();
-        if let Some(id) = LimitId::of_key(setting.key.get())
-            && self.feature_level >= id.level()
-        {
-            return self.raise_limit(id, value);
-        }
-        if self.feature_level >= LEVEL_5
-            && let Some(operation) = Operation::read(payload).filter(|_| !skip)
-        {
-            self.operate_fix_session(&operation);
-        }
-        if setting.key.get() == SETTING_SERVICE_VERSION {
-            let Ok(version) = u32::try_from(value) else { return Outcome::Malformed };
-            self.raise_version(version);
-        }
-        if setting.key.get() == SETTING_FEATURE_LEVEL {
-            let Ok((record, _)) = LevelRecord::ref_from_prefix(payload) else {
-                return Outcome::Malformed;
-            };
-            self.raise_level(value, Generation::from_u64(record.generation.get()));
-        }
-        if self.feature_level >= OUTPUT_LEVEL
-            && let Some((change, _)) = Change::read(payload)
-        {
-            self.change_identity(&change, ChangeRecord::holds_names(payload));
-        }
-        if self.has_owned_names()
-            && let Some((change, by)) = NameChange::read(payload)
-        {
-            self.change_names(change, by);
-        }
-        if self.feature_level >= LEVEL_4
-            && let Some(part) = SchemaPart::read(payload)
-        {
-            self.stopped = self.stopped.or(self.schema.apply(part, self.sequence));
-            self.update_type_rules();
-        }
-        if let Some(control) = GroupControl::of_key(setting.key.get())
-            && self.control(control).is_none_or(|before| before.value != value)
-        {
-            let (by, sequence, time) = (Who::new(who), self.sequence, self.time);
-            self.controls[control.index()] = Some(InForce { value, by, sequence, time });
-        }
-        Outcome::None
-    }
-
     /// The first entry of a log says with which version the group was founded. Later terms can only raise it, as leaders of
     /// release 0.1.0 do after a new build.
     #[cold]
@@ -1056,7 +932,7 @@ impl<S: Service> State<S> {
         self.raise_level(start.reserved.get().into(), generation);
         self.schema.start_term();
         if self.sequence.0 == 1
-            && self.feature_level >= LEVEL_4
+            && Capability::Schemas.is_enabled_at(self.feature_level)
             && let Some(types) = unreadable_types(&self.service)
         {
             self.stopped = Some(ApplyStop::UnreadableTypes(types.leak()));
@@ -1070,28 +946,32 @@ impl<S: Service> State<S> {
     #[cold]
     fn raise_level(&mut self, level: u64, generation: Generation) {
         let before = self.feature_level;
-        self.feature_level = before.max(switched_level(level));
+        let after = before.max(switched_level(level));
+        let enables = |capability: Capability| capability.is_enabled_between(before, after);
+        self.feature_level = after;
         if self.sequence == Sequence(1)
             && Capability::FoundingLevel.is_enabled_at(self.feature_level)
         {
             self.founding_level = self.feature_level;
         }
         self.select_limits_of_effects();
-        if before < OUTPUT_LEVEL && self.feature_level >= OUTPUT_LEVEL {
+        if enables(Capability::OutputStreams) {
             self.output.get_mut().start(self.sequence, generation);
         }
-        if before < LEVEL_4 && self.feature_level >= LEVEL_4 {
+        if enables(Capability::MessageOrigins) {
             let entry = self.stamp();
             self.output.get_mut().start_lineage(entry);
         }
-        if [LEVEL_4, LEVEL_7].iter().any(|level| (before + 1..=self.feature_level).contains(level))
+        if [Capability::DeepReplies, Capability::WordDigests, Capability::FastDigests]
+            .into_iter()
+            .any(enables)
         {
             self.sessions.use_level(self.feature_level, &mut self.scratch);
         }
-        if before < LEVEL_5 && self.feature_level >= LEVEL_5 {
+        if enables(Capability::ResendCheck) {
             self.sessions.start_digests();
         }
-        if before < LEVEL_7 && self.feature_level >= LEVEL_7 {
+        if enables(Capability::KeptNames) {
             self.note_earlier_names();
         }
         if self.has_owned_names() && self.names.expiry().is_none() {
@@ -1100,12 +980,13 @@ impl<S: Service> State<S> {
         self.update_event_origin();
         self.update_allows_runs();
         self.update_type_rules();
-        if before < LEVEL_9 && self.feature_level >= LEVEL_9 {
-            let began_at_level_8 = self.founding_level == LEVEL_8;
-            self.call_fix_sessions(|it, context| it.enter_level_9(context, began_at_level_8));
+        if enables(Capability::StandardAnswers) {
+            let began_with_evidence = self.founding_level == Capability::DialledEvidence.level();
+            self.call_fix_sessions(|it, context| {
+                it.start_standard_answers(context, began_with_evidence);
+            });
         }
-        let has_register = |level| Capability::OrderRegister.is_enabled_at(level);
-        if !has_register(before) && has_register(self.feature_level) {
+        if enables(Capability::OrderRegister) {
             self.call_fix_sessions(|it, context| it.start_registers(context));
         }
     }

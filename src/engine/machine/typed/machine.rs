@@ -319,7 +319,7 @@ impl<M: Machine> Service for M {
             return Err(UNKNOWN_MESSAGE);
         }
         // A short command cannot nest too deeply. Earlier releases have no limit, and must agree.
-        let command = if command.len() > NESTING_MAX && context.has_level_4() {
+        let command = if command.len() > NESTING_MAX && context.limits_nesting() {
             M::Command::decode_limited(command)
         } else {
             M::Command::decode(command)

@@ -335,7 +335,7 @@ macro_rules! map {
             #[inline]
             fn end_change(&mut self) {
                 self.is_touched = true;
-                if !is_plain::<K>() && self.drift != 0 && LevelScope::has_level_5() {
+                if !is_plain::<K>() && self.drift != 0 && LevelScope::has_exact_hashes() {
                     self.drift = 0;
                 }
             }

@@ -19,7 +19,7 @@ use super::gateway::Origin;
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::holder::{Holder, HolderRecord};
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::Capability;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, SessionId};
 use quorate_journal::SegmentMemory;
@@ -202,7 +202,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> Admission {
         let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
         let (sender, Claimant { standing, .. }) = (hello.sender(), hello.claimant);
-        if self.state.feature_level() < LEVEL_5 {
+        if !Capability::SessionTakeover.is_enabled_at(self.state.feature_level()) {
             // Until the term is open, a committed switch to level 5 may be unapplied.
             let waits = standing != ClaimKind::Unrecorded && !opened;
             return if waits { Admission::Later } else { Admission::Welcome };
@@ -277,8 +277,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         // A client that resumes may resend the commands that follow a rejected one.
         let resets = hello.takes_over || !hello.claimant.is_strict;
         let record = HolderRecord::new(session, hello.sender())
-            .with_order_reset(resets && self.state.feature_level() >= LEVEL_6)
-            .with_name(hello.is_named() && self.state.feature_level() >= LEVEL_7);
+            .with_order_reset(
+                resets && Capability::StrictOrder.is_enabled_at(self.state.feature_level()),
+            )
+            .with_name(
+                hello.is_named() && Capability::KeptNames.is_enabled_at(self.state.feature_level()),
+            );
         if !self.append_for_hello(now, *hello, Kind::GroupSetting, &[record.as_bytes()]) {
             return;
         }

@@ -61,7 +61,7 @@ use super::leader::unapplied;
 use super::settings::CoreSettings;
 use crate::leader::paths::mac_flag;
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::{Capability, LEVEL_5, RUNS_LEVEL};
+use quorate_base::frame::levels::{Capability, RUNS_LEVEL};
 use quorate_base::frame::payload::SessionOpen;
 use quorate_base::limits::{
     CHANNEL_WINDOW_BYTES_MAX, LANE_MESSAGE_BYTES_MAX, PIPELINE_MAX, REPLY_BYTES_MAX,
@@ -411,7 +411,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let Some(caller) = self.authenticate(now, from, hello, &body, name) else { return };
         let mut session = SessionId(body.session.get());
-        if self.state.feature_level() >= LEVEL_5 {
+        if Capability::SessionTakeover.is_enabled_at(self.state.feature_level()) {
             session.0 &= !SESSION_FENCED_ONLY;
         }
         let pending = PendingHello {
@@ -602,8 +602,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.refuse_for_lack_of_room(now, &hello, true);
             return true;
         }
-        let comparison =
-            Comparison::new(last, mismatched).filter(|_| self.state.feature_level() >= LEVEL_5);
+        let comparison = Comparison::new(last, mismatched)
+            .filter(|_| Capability::ResendCheck.is_enabled_at(self.state.feature_level()));
         if matches!(hello.from, Origin::Gateway(_)) && self.planted(Mutant::ForgetCarriedCommands) {
             appended = last;
         }
@@ -662,7 +662,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let reserved = U32::new(match reason {
             RefuseReason::NoQuorum if self.is_superseded() => REFUSE_SUPERSEDED,
             RefuseReason::NoQuorum => absent as u32,
-            RefuseReason::UnknownSession if self.state.feature_level() >= LEVEL_5 => {
+            RefuseReason::UnknownSession
+                if Capability::SessionTakeover.is_enabled_at(self.state.feature_level()) =>
+            {
                 REFUSE_AT_LEVEL_5
             }
             _ => 0,

@@ -5,7 +5,7 @@ use zerocopy::IntoBytes;
 
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::order::strict_order_record;
 use quorate_base::types::SessionId;
 use quorate_journal::SegmentMemory;
@@ -20,7 +20,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the record for a strict client's session, unless it has one. Returns false if that is
     /// not possible now.
     pub(super) fn record_strict_order(&mut self, now: Now, session: SessionId) -> bool {
-        if self.state.feature_level() < LEVEL_6 {
+        if !Capability::StrictOrder.is_enabled_at(self.state.feature_level()) {
             self.clients.unrecorded_from = Some(ChannelIndex(0));
             return true;
         }
@@ -36,7 +36,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// After the switch to level 6, appends the records for the channels that were open before it.
     pub(super) fn record_earlier_orders(&mut self, now: Now) {
         for _ in 0..CHANNELS_MAX {
-            let is_due = self.state.feature_level() >= LEVEL_6;
+            let is_due = Capability::StrictOrder.is_enabled_at(self.state.feature_level());
             let Some(from) = self.clients.unrecorded_from.filter(|_| is_due) else { return };
             let channel = self.clients.channels.open_from(from);
             if let Some(ingress) = channel.map(|it| self.clients.ingress[it.0 as usize])

@@ -15,7 +15,7 @@ use zerocopy::IntoBytes;
 
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
@@ -32,7 +32,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn release_replies(&mut self, now: Now) {
         // Below level 5, a resumed client can acknowledge a reply and still need it later.
         let accepts = matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
-        if !accepts || self.state.feature_level() < LEVEL_5 {
+        if !accepts || !Capability::ReleasedReplies.is_enabled_at(self.state.feature_level()) {
             return;
         }
         let count = self.clients.ingress.len();

@@ -4,7 +4,7 @@ use core::hint::black_box;
 
 use super::{CHANNELS_MAX, Clients};
 use crate::core::{Core, Now};
-use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::run::mixed;
 use quorate_base::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use quorate_base::types::{ClientSequence, Sequence, SessionId};
@@ -32,7 +32,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn transmit_due_channels(&mut self, now: Now) -> usize {
         let mut template = self.header(DatagramKind::Data, now);
         template.flags = self.level_flag();
-        if self.state.feature_level() >= LEVEL_7 {
+        if Capability::LargeDatagrams.is_enabled_at(self.state.feature_level()) {
             template.flags |= FLAG_PROBES;
         }
         let lent = Lent::one(self.state.sessions().reply_ring());

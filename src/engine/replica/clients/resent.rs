@@ -10,7 +10,7 @@
 
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::Capability;
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{ClientSequence, Sequence};
@@ -152,7 +152,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[cold]
     pub(crate) fn take_recall(&mut self, now: Now, channel: ChannelIndex) -> bool {
         let ingress = &mut self.clients.ingress[channel.0 as usize];
-        if self.state.feature_level() < LEVEL_5 || ingress.answered.is_some() {
+        if !Capability::SessionTakeover.is_enabled_at(self.state.feature_level())
+            || ingress.answered.is_some()
+        {
             return self.close_session(now, channel, CloseReason::Protocol);
         }
         if let Some(info) = self.state.sessions().info(ingress.session) {

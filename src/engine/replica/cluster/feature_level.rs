@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
 use quorate_base::types::Leadership;
 use quorate_journal::SegmentMemory;
@@ -35,7 +35,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline]
     pub(crate) fn packs(&self) -> bool {
         let has_stored_run = || {
-            self.state.feature_level() >= LEVEL_4
+            Capability::Runs.is_enabled_at(self.state.feature_level())
                 && self.shared.words().run_found.load(Relaxed) != 0
         };
         self.clients.pack_runs && (self.state.allows_runs() || has_stored_run())

@@ -13,7 +13,7 @@ use zerocopy::little_endian::U64;
 use super::held_calls::Deciding;
 use crate::core::{Core, Deadlines, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::{EventCursor, TimerFired};
 use quorate_base::limits::CALLS_MAX;
 use quorate_base::link::outlet::Receipt;
@@ -222,7 +222,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if effects.outbox.waiting() == 0 {
             return 0;
         }
-        outlet.set_takes_results(self.state.feature_level() >= LEVEL_6);
+        outlet.set_takes_results(Capability::Calls.is_enabled_at(self.state.feature_level()));
         let current = outlet.round();
         if round.replace(current) != Some(current) {
             *delivered = outlet.taken().min(effects.outbox.last());
@@ -272,7 +272,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let mut count = 0;
         while self.as_leader.outgoing.results.len() < CALLS_MAX
-            && self.state.feature_level() >= LEVEL_6
+            && Capability::Calls.is_enabled_at(self.state.feature_level())
             && let Some(result) = self.outlet().and_then(EventSender::next_result)
         {
             let number = result.number();

@@ -8,7 +8,7 @@ use zerocopy::IntoBytes;
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::held_calls::Decision;
-use quorate_base::frame::levels::{LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::Capability;
 use quorate_base::link::ServiceEvent;
 use quorate_base::link::calls::{CallAction, CallReport, CallRequest, PAGE};
 use quorate_base::types::{Nanos, Position};
@@ -46,7 +46,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut deciding = Deciding { ticket, end: Position(0), changed: 0, answer: None };
         let level = self.state.feature_level();
         let is_appended = match action {
-            CallAction::Decide(mut decision, by) if level >= LEVEL_7 => {
+            CallAction::Decide(mut decision, by) if Capability::HeldCalls.is_enabled_at(level) => {
                 // The operator cannot have seen the calls that these timers will make.
                 if decision == Decision::EndHold && self.has_overdue_timer(now) {
                     let last = self.state.effects().outbox.last();
@@ -61,7 +61,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 )
             }
             CallAction::Answer { number, length, command }
-                if level >= LEVEL_6 && self.state.effects().outbox.event(number).is_some() =>
+                if Capability::Calls.is_enabled_at(level)
+                    && self.state.effects().outbox.event(number).is_some() =>
             {
                 let rejected = self.state.effects().outbox.rejected_results();
                 deciding.changed = 1;

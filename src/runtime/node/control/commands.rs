@@ -27,7 +27,7 @@ use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
 use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::identities::Change;
-use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use quorate_base::link::{Layout, Purpose, SharedWords};
@@ -485,7 +485,9 @@ impl ControlThread {
     }
 
     fn forward_to_leader(&mut self, call: &Forward<'_>, now: Nanos) -> Answer {
-        if call.condition.is_some() && self.controller.levels().in_use() < LEVEL_4 {
+        if call.condition.is_some()
+            && !Capability::ForwardedConditions.is_enabled_at(self.controller.levels().in_use())
+        {
             return Err(Refusal::OnlyLeaderAuthorizes);
         }
         if self.controller.is_removed() {

@@ -6,7 +6,7 @@ use super::fix_sessions::FixHandler;
 use super::thread::ControlThread;
 use quorate_admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
 use quorate_admin::protocol::{Answer, Refusal, Response};
-use quorate_base::frame::levels::{Capability, LEVEL_5};
+use quorate_base::frame::levels::Capability;
 use quorate_base::link::ControlToCore;
 use quorate_base::text::escape;
 use quorate_base::text::spelling::distance;
@@ -69,7 +69,7 @@ impl ControlThread {
         by: Who,
     ) -> Answer {
         let handler = self.fix_handler()?;
-        if self.controller.levels().in_force() < LEVEL_5 {
+        if !Capability::FixTerms.is_enabled_at(self.controller.levels().in_force()) {
             return Err(Refusal::declined(NOT_FINALIZED));
         }
         if !handler.accepts_fix {

@@ -8,7 +8,7 @@ use quorate_admin::rotation::{
     EdgeWithoutAuthority, MemberKeys, Named, OldKeySession, OldKeyUsers,
 };
 use quorate_assembly::key_exchange;
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::Capability;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_replica::clients::key_census::{Census, NAMED_MAX};
 use quorate_sdk::security::certificates::renewal::Holdings;
@@ -18,7 +18,7 @@ use quorate_transport::auth::rotation::{self, Nodes, Secrets};
 
 impl ControlThread {
     fn check_rotation(&self) -> Result<(), Refusal> {
-        if self.controller.levels().in_use() < LEVEL_5 {
+        if !Capability::Rotation.is_enabled_at(self.controller.levels().in_use()) {
             return Err(Refusal::declined(
                 "rotation needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`",
             ));

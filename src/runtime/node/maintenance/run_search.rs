@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate_base::frame::Predecessor;
-use quorate_base::frame::levels::{LEVEL_5, RUNS_LEVEL};
+use quorate_base::frame::levels::{Capability, RUNS_LEVEL};
 use quorate_base::link::Shared;
 use quorate_base::types::{GroupId, Position, Sequence};
 use quorate_journal::Disk;
@@ -55,7 +55,8 @@ impl<D: Disk> RunSearch<D> {
 
     /// Reads a part of a segment, and returns the number of bytes read.
     pub(super) fn step(&mut self) -> u64 {
-        let is_finalized = self.shared.words().feature_level.load(Ordering::Relaxed) >= LEVEL_5;
+        let is_finalized = Capability::RunsAfterUpgrade
+            .is_enabled_at(self.shared.words().feature_level.load(Ordering::Relaxed));
         let read = if self.end == Position(0) || is_finalized { None } else { self.read() };
         if read.is_none() {
             self.end = Position(0);

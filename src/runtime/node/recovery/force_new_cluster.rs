@@ -19,7 +19,7 @@ use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::stopped::StoppedLog;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::history::{HistoryFacts, Plan, Scope, Seen};
-use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::generations::{self, Wait};
 use quorate_base::link::Recency;
@@ -393,10 +393,10 @@ impl StoppedNode {
 
     /// The member list with the voters from before any forced recovery.
     pub(super) fn intended(&self, settings: &Settings) -> MemberList {
-        if self.level < LEVEL_4 {
-            configured(settings)
-        } else {
+        if Capability::FormerVoters.is_enabled_at(self.level) {
             former_voters::restored(&self.list)
+        } else {
+            configured(settings)
         }
     }
 
@@ -415,7 +415,11 @@ impl StoppedNode {
         let rank = generations::chosen(settings.node.id, wall_time(), random_u64() as u32);
         let leadership = self.rules.next_leadership(above, rank);
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
-        let list = if self.level < LEVEL_4 { *list } else { former_voters::mark(&self.list, list) };
+        let list = if Capability::FormerVoters.is_enabled_at(self.level) {
+            former_voters::mark(&self.list, list)
+        } else {
+            *list
+        };
         let plan = self.history.summary().map(|own| self.rules.completed(plan, &own));
         self.append(settings, leadership, &list, plan.as_ref())?;
         events.new_cluster_forced(by, generation, entry);

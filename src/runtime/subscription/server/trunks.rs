@@ -8,7 +8,7 @@ use mio::Token;
 
 use super::{Server, candidate};
 use crate::subscription::peer::Peer;
-use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::frame::levels::Capability;
 use quorate_base::types::Nanos;
 use quorate_io::net::eviction;
 use quorate_sdk::subscription::trunk::{Branch, News, Trunk};
@@ -93,7 +93,8 @@ impl Server {
     pub(super) fn adopt(&mut self, token: Token, peer: Peer, now: Nanos) {
         // The level is 0 while the node starts. Declining then would cost a connection for each branch.
         let level = self.shared.words().feature_level.load(Ordering::Relaxed);
-        if !peer.connection.wants_trunk() || peer.trunk.is_some() || (1..LEVEL_6).contains(&level) {
+        let is_allowed = level == 0 || Capability::Trunks.is_enabled_at(level);
+        if !peer.connection.wants_trunk() || peer.trunk.is_some() || !is_allowed {
             return;
         }
         let (address, trunk) = (peer.address, Trunk::accept(peer.into_socket()));

@@ -24,8 +24,8 @@ use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::kill::leader;
 use super::{Args, check};
 use crate::failure::{Failure, Outcome};
-use crate::launcher::{self, Process, this_program};
-use crate::unanswered::request;
+use crate::host::launcher::{self, Process, this_program};
+use crate::node::unanswered::request;
 
 /// The silence after which the cluster takes a location over. This is the shortest that is allowed.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -22,7 +22,7 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::capacity::without_alias;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_data::admin::{NodeFlags, Target};
+use quorate_data::node::admin::{NodeFlags, Target};
 use quorate_io::random::random_u64;
 use quorate_sdk::config::{KEYS, units};
 use serde_json::json;

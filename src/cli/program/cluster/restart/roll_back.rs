@@ -9,7 +9,7 @@ use quorate_admin::protocol::response::RestartCheck;
 use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
-use quorate_data::lock::is_locked;
+use quorate_data::node::lock::is_locked;
 use serde_json::json;
 
 use super::rows::{

@@ -8,7 +8,7 @@ use quorate_admin::protocol::Route;
 use quorate_admin::session_names::{ListedName, RowState};
 use quorate_admin::terminal::complain;
 use quorate_base::text::counted;
-use quorate_data::admin::Admin;
+use quorate_data::node::admin::Admin;
 use quorate_machine::service::IdentityName;
 
 use super::table::NameTable;

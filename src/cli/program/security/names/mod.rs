@@ -14,7 +14,7 @@ use quorate_base::text::Lines;
 use quorate_base::text::counted;
 use quorate_base::text::escape;
 use quorate_client::{ClientSettingsError, check_session_name};
-use quorate_data::admin::NodeFlags;
+use quorate_data::node::admin::NodeFlags;
 use quorate_machine::service::IdentityName;
 use quorate_sdk::config::units;
 use serde_json::json;

@@ -11,7 +11,7 @@ use quorate_admin::session_names::{
     ListedName, NameAnswer, NamePage, PAGE, RowIds, RowState, SessionName,
 };
 use quorate_base::frame::names::ExpiredNames;
-use quorate_data::admin::Admin;
+use quorate_data::node::admin::Admin;
 use quorate_io::random::random_u64;
 use quorate_machine::service::IdentityName;
 

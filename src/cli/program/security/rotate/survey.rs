@@ -11,7 +11,7 @@ use quorate_admin::terminal::complain;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_data::admin::{NodeFlags, Target};
+use quorate_data::node::admin::{NodeFlags, Target};
 use quorate_transport::auth::rotation::Phase;
 use serde::de::DeserializeOwned;
 

@@ -6,15 +6,14 @@ use zerocopy::FromBytes;
 
 use crate::segment::reader::Found;
 use quorate_base::frame::Kind;
-use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::fix_operation::{self, Operation};
 use quorate_base::frame::identities::{Action, Change};
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::names::NameChange;
-use quorate_base::frame::output::{IdentityName, SETTING_FEATURE_LEVEL};
+use quorate_base::frame::output::IdentityName;
 use quorate_base::frame::payload::GroupSetting;
-use quorate_base::frame::versions::SETTING_SERVICE_VERSION;
+use quorate_base::frame::setting_key::SettingKey;
 use quorate_base::text::escape;
 use quorate_base::types::{Generation, Sequence};
 
@@ -89,25 +88,19 @@ fn setting(payload: &[u8]) -> Option<(&'static str, String, Who)> {
     }
     let (setting, by) = GroupSetting::ref_from_prefix(payload).ok()?;
     let (key, value, by) = (setting.key.get(), setting.value.get(), Who::new(by));
-    if let Some(limit) = LimitId::of_key(key) {
-        return Some(("limit", format!("raising the limit {} to {value}", limit.name()), by));
-    }
-    if let Some(control) = GroupControl::of_key(key) {
-        // A new leader records the configured durability, and names no operator.
-        if control == GroupControl::Durability && by.bytes().is_empty() {
-            return None;
+    match SettingKey::of(key)? {
+        SettingKey::RaiseLimit(limit) => {
+            Some(("limit", format!("raising the limit {} to {value}", limit.name()), by))
         }
-        return Some((
-            "setting",
-            format!("setting {} to {}", control.name(), control.text(value)),
-            by,
-        ));
-    }
-    match key {
-        SETTING_SERVICE_VERSION => {
+        // A new leader records the configured durability, and names no operator.
+        SettingKey::Control(GroupControl::Durability) if by.bytes().is_empty() => None,
+        SettingKey::Control(control) => {
+            Some(("setting", format!("setting {} to {}", control.name(), control.text(value)), by))
+        }
+        SettingKey::ServiceVersion => {
             Some(("service-version", format!("the switch to service version {value}"), by))
         }
-        SETTING_FEATURE_LEVEL => {
+        SettingKey::FeatureLevel => {
             let what = format!("the upgrade to feature level {value}");
             Some(("feature-level", what, Who::default()))
         }

@@ -3,56 +3,34 @@
 //! What this module publishes is part of the state hash, including its texts. A change of behaviour
 //! therefore needs a new variant of `Request`, or a `Capability` of a new feature level.
 
-mod backlog;
-mod carry;
-mod copies;
-mod delivery;
-mod dial;
-mod exposure;
+mod dialling;
 mod frozen;
-mod gaps;
-mod hours;
-mod inbound;
-mod initiator;
-mod kill;
-mod line;
-mod logon;
-mod logout;
+mod kill_switch;
+mod layer;
 mod operate;
-mod orders;
-mod outage;
-mod probe;
-mod purge;
-mod queue;
-mod reconcile;
-mod recovery;
-mod register;
-mod renumber;
-mod retry;
+mod outbound;
 mod seldom;
-mod sweep;
 #[cfg(test)]
 mod tests;
 mod turn;
-mod unconfirmed;
-mod verdict;
 
 use serde::{Deserialize, Serialize};
 
-use self::backlog::{Backlog, Cause};
-use self::delivery::Delivery;
+use self::dialling::initiator::Initiator;
+pub use self::dialling::initiator::Notice;
 pub use self::frozen::OrderNews;
-use self::hours::Hours;
-use self::initiator::Initiator;
-pub use self::initiator::Notice;
-use self::logout::Phase;
+use self::frozen::delivery::Delivery;
+use self::layer::backlog::{Backlog, Cause};
+use self::layer::hours::Hours;
+use self::layer::logout::Phase;
+use self::layer::probe::Probe;
+use self::layer::recovery::Recovery;
+use self::layer::{hours, outage};
 use self::operate::Control;
-use self::probe::Probe;
-use self::recovery::Recovery;
+use self::outbound::unconfirmed::Unconfirmed;
 use self::seldom::Seldom;
 use self::turn::Turn;
-use self::unconfirmed::Unconfirmed;
-use super::input::{Input, Received, Request, is_session_message};
+use super::input::{Input, Received, Request};
 use super::record::{Instruction, Stored};
 use super::terms::Terms;
 use super::throttle::FLOOD;
@@ -289,38 +267,6 @@ impl Sessions {
         message: &Outgoing,
     ) {
         self.send_with(cx, to, message, false);
-    }
-
-    /// Sends under the rules of release 0.1.2, which only estimate what has arrived.
-    fn send_and_estimate<M: Machine>(
-        &mut self,
-        cx: &mut Cx<'_, M>,
-        to: IdentityName,
-        message: &Outgoing,
-    ) {
-        let count = |party: &mut Party| {
-            if party.connection.is_none() && party.is_reset_due(cx.time) {
-                party.reset(cx, to);
-            }
-            party.sent += 1;
-            if !is_session_message(message.kind()) {
-                party.delivery.queued(cx.last_published(StreamName::private(to)) + 1);
-            }
-            match party.connection {
-                None => party.delivery.stored(party.sent),
-                Some(current) if current.session != cx.session => party.delivery.sent(cx.time),
-                Some(_) if is_session_message(message.kind()) => {}
-                Some(_) => party.delivery.answered(cx.time),
-            }
-            party.sent
-        };
-        let number = self.parties.update(&to, count).unwrap_or_else(|| {
-            let mut party = Party::new(cx, to);
-            let number = count(&mut party);
-            self.parties.insert(to, party);
-            number
-        });
-        store(cx, to, message, number);
     }
 
     /// Returns how many application messages are kept because the counterparty has not confirmed

@@ -5,9 +5,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::renumber::Jump;
+use super::layer::renumber::Jump;
 use super::turn::Turn;
-use super::{Application, BusinessReject, Party, PlantedBug, Sessions, dial, is_planted, outage};
+use super::{
+    Application, BusinessReject, Party, PlantedBug, Sessions, dialling::dial, is_planted,
+    layer::outage,
+};
 use crate::fix;
 use crate::fix::input::{Input, Request};
 use crate::fix::tag;
@@ -95,15 +98,16 @@ impl<A: Application> FixAcceptor for A {
 
     fn note_earlier_loss(&mut self, context: &Context<'_>, name: IdentityName) {
         let initiator = &self.sessions().initiator;
-        let has_level_7 = initiator.line(name).is_some() && !initiator.has_level_8(name);
-        if has_level_7 && context.earlier_stream_generation().is_some() {
+        let lacks_evidence_rules =
+            initiator.line(name).is_some() && !initiator.keeps_evidence(name);
+        if lacks_evidence_rules && context.earlier_stream_generation().is_some() {
             Cx::hook(self, context, |service, cx| {
                 Turn { service, cx, name }.set_venue_terms(None);
             });
         }
     }
 
-    fn enter_level_9(&mut self, context: &Context<'_>, began_at_level_8: bool) {
+    fn start_standard_answers(&mut self, context: &Context<'_>, began_with_evidence: bool) {
         let lines = self.sessions().initiator.lines.unordered();
         let mut names: Vec<_> = lines.map(|(&name, _)| name).collect();
         names.sort_unstable();
@@ -111,7 +115,7 @@ impl<A: Application> FixAcceptor for A {
             Cx::hook(self, context, |service, cx| {
                 Turn { service, cx, name }.set_venue_terms(None);
                 let revised = &mut service.sessions().initiator.revised;
-                revised.update(&name, |it| it.lockout.is_ignored = began_at_level_8);
+                revised.update(&name, |it| it.lockout.is_ignored = began_with_evidence);
             });
         }
     }

@@ -2,7 +2,7 @@
 
 use core::ops::RangeInclusive;
 
-use super::unconfirmed::Ledger;
+use super::outbound::unconfirmed::Ledger;
 use super::{Application, BusinessReject, Notice, Party, publish};
 use crate::fix::input::{Fault, Reason, THROTTLED};
 use crate::fix::record::Instruction;
@@ -41,8 +41,8 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().version(self.name)
     }
 
-    pub(super) fn has_level_6(&mut self) -> bool {
-        self.service.sessions().unconfirmed.has_level_6(self.name)
+    pub(super) fn has_delivery_rules(&mut self) -> bool {
+        self.service.sessions().unconfirmed.has_delivery_rules(self.name)
     }
 
     pub(super) fn update(&mut self, change: impl FnOnce(&mut Party)) {
@@ -115,11 +115,11 @@ impl<A: Application> Turn<'_, '_, A> {
         publish(self.cx, self.name, &close);
         self.service.sessions().owners.remove(&connection.session);
         self.service.sessions().probes.remove(&self.name);
-        let (now, has_level_6) = (self.cx.time, self.has_level_6());
+        let (now, has_delivery_rules) = (self.cx.time, self.has_delivery_rules());
         self.update(|party| {
             party.connection = None;
             // Orders have been applied under the old numbers until now, and must not be resent.
-            if has_level_6 && party.is_reset_due(now) {
+            if has_delivery_rules && party.is_reset_due(now) {
                 party.reset_at = Some(now);
             }
         });

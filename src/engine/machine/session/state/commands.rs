@@ -12,7 +12,7 @@ use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
 use crate::session::table::OpenSession;
 use crate::session::{Answer, Verdict, command_digest};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_7};
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::{CommandPrefix, batch_items};
 use quorate_base::frame::run::Items;
 use quorate_base::frame::{FrameHeader, Kind};
@@ -227,7 +227,8 @@ impl<S: Service> State<S> {
         other: &mut Outcome,
         mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
     ) -> Option<Replied> {
-        let _scope = LevelScope::enter(self.feature_level >= LEVEL_5);
+        let _scope =
+            LevelScope::enter(Capability::ExactMapHashes.is_enabled_at(self.feature_level));
         let session = SessionId(prefix.session.get());
         let first = ClientSequence(prefix.client_sequence.get());
         let received = prefix.received_through.get();
@@ -239,7 +240,7 @@ impl<S: Service> State<S> {
             return self.out_of_turn(prefix, kind, bytes, other);
         };
         open.forget_through(ClientSequence(received));
-        let has_level_7 = self.feature_level >= LEVEL_7;
+        let has_fast_digests = Capability::FastDigests.is_enabled_at(self.feature_level);
         loop {
             let most = open.make_room().min(reach.through.0.saturating_sub(sequence.0) + 1);
             let flow = open.record(
@@ -272,7 +273,7 @@ impl<S: Service> State<S> {
                     let answer = match result {
                         Ok(()) => {
                             length = reply.length();
-                            let digest = command_digest(kind, bytes, has_level_7);
+                            let digest = command_digest(kind, bytes, has_fast_digests);
                             replies.push_written(
                                 client_sequence,
                                 sequence,
@@ -286,7 +287,7 @@ impl<S: Service> State<S> {
                             rarely();
                             self.effects.get_mut().roll_back();
                             roll_back_output(self.output.get_mut(), self.mutants);
-                            if self.feature_level >= LEVEL_4 {
+                            if Capability::RejectionDetails.is_enabled_at(self.feature_level) {
                                 reply.add_details(rejection);
                             }
                             if self.schema.lacks(kind, bytes, self.version, rejection) {
@@ -294,7 +295,7 @@ impl<S: Service> State<S> {
                                 *other = Outcome::None;
                                 return Break(Stop::Undecided);
                             }
-                            let digest = command_digest(kind, bytes, has_level_7);
+                            let digest = command_digest(kind, bytes, has_fast_digests);
                             // The payload is optional: without room for it, the code alone is stored.
                             let bytes = reply.rejection_bytes();
                             length = if bytes <= spare_bytes { bytes } else { 0 };

@@ -5,7 +5,7 @@ use zerocopy::FromBytes;
 use super::{Outcome, State};
 use crate::service::{Rejection, Reply, Service};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::{LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::{EventCursor, TermStart, call_result};
 use quorate_base::generations;
 use quorate_base::mutants::Mutant;
@@ -18,7 +18,7 @@ impl<S: Service> State<S> {
         };
         self.effects.get_mut().outbox.delivered(cursor.through.get());
         if let Some((number, command)) = call_result(payload)
-            && self.feature_level >= LEVEL_6
+            && Capability::Calls.is_enabled_at(self.feature_level)
         {
             self.apply_result(number, command, skip);
         }
@@ -65,7 +65,7 @@ impl<S: Service> State<S> {
         let may_have_lost = has_uncertain_tail
             || succession.is_some_and(|it| !generations::is_automatic(leader, it.to));
         if may_have_lost
-            && self.feature_level >= LEVEL_7
+            && Capability::HeldCalls.is_enabled_at(self.feature_level)
             && !self.mutants.has(Mutant::CallAfterLoss)
         {
             self.effects.get_mut().outbox.start_hold();
@@ -77,7 +77,7 @@ impl<S: Service> State<S> {
 
     /// Gives later events the keys of the current term. Call it when the term or the level changes.
     pub(super) fn update_event_origin(&mut self) {
-        if self.feature_level >= LEVEL_6 {
+        if Capability::Calls.is_enabled_at(self.feature_level) {
             self.effects.get_mut().outbox.set_origin(self.output.get_mut().lineage().term_id());
         }
     }

@@ -12,7 +12,7 @@ use crate::service::hash::Fingerprint;
 use crate::service::image::{read_words, write_words};
 use crate::service::timers::{TIMER_RETRY_NS, Timer, Timers};
 use crate::service::{Rejection, Service};
-use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::TimerFired;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{ClientSequence, SessionId, Timestamp};
@@ -105,7 +105,7 @@ impl<S: Service> State<S> {
         self.timer_failures.last = fired.err().map(|why| (id, why));
         // Waiting cannot help a timer for which even the empty queue is too small.
         let can_wait = fired == Err(Rejection::EVENTS_FULL) && effects.outbox.waiting() > 0;
-        if can_wait && self.feature_level >= LEVEL_7 {
+        if can_wait && Capability::OrderedTimers.is_enabled_at(self.feature_level) {
             let free = effects.outbox.capacity() - effects.outbox.waiting();
             self.waiting_timer = Waiting { id, schedule, free };
         } else {

@@ -6,7 +6,7 @@ use super::{SessionLimits, Sessions, Slot};
 use crate::session::pages::{PAGE_REPLIES, Pages, pages_for};
 use crate::session::replies::{Answer, Arena, Kept, chunks_of};
 use crate::session::reply_ring::ReplyRing;
-use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::levels::Capability;
 use quorate_base::limits::{
     PIPELINE_MAX, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES, SESSION_IN_FLIGHT_MAX,
 };
@@ -68,8 +68,11 @@ impl Store {
     /// Changes the limits, which must be within those that the store was created with.
     pub(super) fn set_limits(&mut self, limits: &SessionLimits) {
         self.arena.set_limit(limits.reply_bytes_total);
-        self.deep_replies =
-            if self.arena.level >= LEVEL_4 { limits.deep_replies() as u64 } else { 0 };
+        self.deep_replies = if Capability::DeepReplies.is_enabled_at(self.arena.level) {
+            limits.deep_replies() as u64
+        } else {
+            0
+        };
         self.in_flight_max = limits.in_flight_max as u64;
         self.session_chunks = limits.session_reply_bytes / REPLY_CHUNK_BYTES;
     }
@@ -363,8 +366,11 @@ impl Sessions {
     }
     /// Switches to the rules and digests of a feature level. `scratch` must hold the longest reply.
     pub(in crate::session) fn use_level(&mut self, level: u64, scratch: &mut [u8]) {
-        self.store.deep_replies =
-            if level >= LEVEL_4 { self.limits.deep_replies() as u64 } else { 0 };
+        self.store.deep_replies = if Capability::DeepReplies.is_enabled_at(level) {
+            self.limits.deep_replies() as u64
+        } else {
+            0
+        };
         self.store.arena.level = level;
         let mut index = self.oldest as usize;
         while index < self.slots.len() {

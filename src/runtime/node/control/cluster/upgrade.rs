@@ -9,7 +9,8 @@ use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::status::Upgrade;
 use quorate_admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 use quorate_base::frame::levels::{
-    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10, NEWEST_LEVEL, OUTPUT_LEVEL,
+    Capability, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10, NEWEST_LEVEL,
+    OUTPUT_LEVEL,
 };
 use quorate_base::link::{OldClientWords, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
@@ -160,7 +161,7 @@ impl View<'_> {
             answer!(EdgeRelease {
                 location: location.as_str().to_owned(),
                 release: level.map(|level| edge_release_of(level).to_owned()),
-                older: level.is_some_and(|level| level < LEVEL_5),
+                older: level.is_some_and(|level| !Capability::StatedReleases.is_enabled_at(level)),
             })
         });
         edges.collect()

@@ -1,8 +1,9 @@
 //! Applies a venue's answers to the open cancels of a line, and to the ids of its orders.
 
-use super::super::initiator::Initiator;
-use super::super::queue::{Priority, label};
+use super::super::dialling::initiator::Initiator;
+use super::super::outbound::queue::{Priority, label};
 use super::cancels::{ID_TAGS, OpenCancel, subject};
+use crate::fix::session::{Application, PlantedBug, is_planted};
 use crate::fix::wire::find_field;
 use crate::fix::{Message, OrderNews, tag};
 use crate::service::IdentityName;
@@ -10,7 +11,7 @@ use quorate_base::types::Timestamp;
 
 /// The reading below feature level 9, by which stored logs replay. It takes some answers for an end
 /// that do not state one.
-fn read_below_level_9(answer: Message<'_>) -> Option<OrderNews> {
+fn read_without_standard_answers(answer: Message<'_>) -> Option<OrderNews> {
     let status = answer.text(tag::ORD_STATUS);
     let reason = answer.number(tag::CXL_REJ_REASON);
     let is_final = matches!(status, Some("2" | "3" | "4" | "C"));
@@ -63,8 +64,28 @@ pub(in crate::fix::session) fn answers_replace(answer: Message<'_>) -> bool {
 }
 
 impl Initiator {
+    /// Applies a message of the venue on a line that has no register.
+    pub(in crate::fix::session) fn take_without_register<A: Application>(
+        &mut self,
+        name: IdentityName,
+        message: Message<'_>,
+        now: Timestamp,
+    ) {
+        if is_planted::<A>(PlantedBug::TrustUnknownOrder) {
+            self.chains.forget(name);
+        }
+        if self.chains.has_links() {
+            self.follow_chain(name, message);
+        }
+        self.take_cancel_answer(name, message, now);
+    }
+
     fn read(&self, name: IdentityName, answer: Message<'_>) -> Option<OrderNews> {
-        if self.has_level_9(name) { OrderNews::of(answer) } else { read_below_level_9(answer) }
+        if self.has_standard_answers(name) {
+            OrderNews::of(answer)
+        } else {
+            read_without_standard_answers(answer)
+        }
     }
 
     /// A cancel that names a refused replacement leaves the original order live, unless that has ended.
@@ -75,7 +96,7 @@ impl Initiator {
     ) -> Option<()> {
         match refusal.text(tag::ORD_STATUS) {
             Some("2" | "4" | "C") => return None,
-            Some("3") if !self.has_level_9(name) => return None,
+            Some("3") if !self.has_standard_answers(name) => return None,
             _ => {}
         }
         let original = label(refusal.get(tag::ORIG_CL_ORD_ID)?);
@@ -101,7 +122,7 @@ impl Initiator {
             return;
         }
         let Some(news) = self.read(name, answer) else { return };
-        let has_level_9 = self.has_level_9(name);
+        let has_standard_answers = self.has_standard_answers(name);
         // One order's report does not answer the mass cancel whose `ClOrdID` it has.
         let is_report = answer.kind() == "8";
         let named = |tag| answer.get(tag).map(label);
@@ -124,7 +145,7 @@ impl Initiator {
         });
         let Some(id) = found else { return };
         // A replace request may continue the order. The cancel was sent later, so its own answer will show.
-        if has_level_9
+        if has_standard_answers
             && is_report
             && !is_requested
             && news != OrderNews::Ended
@@ -148,7 +169,7 @@ impl Initiator {
         } else if matches!(news, OrderNews::Gone | OrderNews::Filled) {
             self.chains.note_void(name, &id);
             // A reject states the last id that the venue has accepted, and that one's status.
-            if let Some(accepted) = named(tag::ORIG_CL_ORD_ID).filter(|_| has_level_9) {
+            if let Some(accepted) = named(tag::ORIG_CL_ORD_ID).filter(|_| has_standard_answers) {
                 self.chains.note_void(name, &accepted);
             }
             if cancel.is_awaited {
@@ -180,7 +201,7 @@ impl Initiator {
         message: Message<'_>,
     ) -> Option<()> {
         let news = self.read(name, message);
-        if matches!(message.kind(), "3" | "j") && self.has_level_9(name) {
+        if matches!(message.kind(), "3" | "j") && self.has_standard_answers(name) {
             return self.void_rejected_replacement(name, message);
         }
         let id = label(message.get(tag::CL_ORD_ID)?);

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::initiator::{COPIES_MAX, Initiator};
-use super::super::kill::meaning;
-use super::super::queue::{Priority, label};
+use super::super::dialling::initiator::{COPIES_MAX, Initiator};
+use super::super::kill_switch::kill::meaning;
+use super::super::outbound::queue::{Priority, label};
 use crate::fix::wire::{SOH, find_field};
 use crate::fix::{Message, tag};
 use crate::service::IdentityName;

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::super::initiator::{Initiator, Kept};
-use super::super::queue::{Priority, label};
+use super::super::dialling::initiator::{Initiator, Kept};
+use super::super::outbound::queue::{Priority, label};
 use crate::fix::outlet::is_new_order;
 use crate::fix::tag;
 use crate::fix::wire::find_field;
@@ -49,7 +49,7 @@ impl Initiator {
     /// An order leaves the queue. It may be a replace request.
     pub(in crate::fix::session) fn chain_transmitted(&mut self, name: IdentityName, fields: &[u8]) {
         if !fields.starts_with(b"35=D\x01")
-            && self.has_level_8(name)
+            && self.keeps_evidence(name)
             && let Some(original) = id_in(fields, tag::ORIG_CL_ORD_ID)
             && let Some(id) = id_in(fields, tag::CL_ORD_ID)
         {
@@ -63,7 +63,7 @@ impl Initiator {
 
     pub(in crate::fix::session) fn chain_given_up(&mut self, name: IdentityName, copy: &Kept) {
         let fields = &copy.fields.0[..];
-        let Some(id) = id_in(fields, tag::CL_ORD_ID).filter(|_| self.has_level_8(name)) else {
+        let Some(id) = id_in(fields, tag::CL_ORD_ID).filter(|_| self.keeps_evidence(name)) else {
             return;
         };
         let is_void = copy.offered_at.is_none() || self.priority(name, fields) == Priority::Cancel;

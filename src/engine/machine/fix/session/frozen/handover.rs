@@ -1,8 +1,8 @@
 //! Moves what a line knows under the rules of feature level 9 into the register.
 
-use super::super::initiator::Initiator;
-use super::super::queue::Priority;
-use super::super::register::Number;
+use super::super::dialling::initiator::Initiator;
+use super::super::kill_switch::register::Number;
+use super::super::outbound::queue::Priority;
 use super::cancels::{OpenCancel, subject};
 use crate::service::IdentityName;
 use quorate_base::types::Timestamp;

@@ -1,5 +1,9 @@
-//! How the kill switch has read a venue's answers at feature levels 7 to 9. Stored logs replay by these
-//! rules, so they never change. Today's rule is in `register`.
+//! The rules of earlier feature levels. Stored logs replay by them, so they never change.
+//!
+//! `delivery` estimates which messages have arrived, below level 5. Today's rule is in `outbound`. The other
+//! files read a venue's answers for the kill switch at levels 7 to 9. Today's rule is in `kill_switch::register`.
+
+pub(super) mod delivery;
 
 mod answers;
 mod cancels;

@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::initiator::COPIES_MAX;
+use super::super::dialling::initiator::COPIES_MAX;
 use crate::fix::input::{Input, Received, Request};
 use crate::fix::message::Fields;
 use crate::fix::terms::{DialTerms, LineTerms, Options, Terms, VenueTerms};

@@ -78,7 +78,7 @@ impl Machine for Desk {
             Command::Reset if self.sessions.is_logged_on(alice()) => {}
             Command::Reset => self.sessions.reset(cx, alice()),
         }
-        assert!(self.sessions.unconfirmed(alice()) <= super::unconfirmed::COPIES_MAX);
+        assert!(self.sessions.unconfirmed(alice()) <= super::outbound::unconfirmed::COPIES_MAX);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use super::{Command, alice};
 use crate::fix::input::{Input, Policy, Purge, Received, Request};
 use crate::fix::message::Fields;
 use crate::fix::record::Instruction;
-use crate::fix::session::unconfirmed::COPIES_MAX;
+use crate::fix::session::outbound::unconfirmed::COPIES_MAX;
 use crate::fix::terms::{Options, Terms};
 use crate::fix::value::to_buffer;
 use crate::fix::{message_text, tag};

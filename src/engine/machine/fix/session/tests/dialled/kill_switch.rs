@@ -32,8 +32,9 @@ impl World<'_> {
     }
 
     fn run_dealer(mut self, style: Style, reached: &mut Reached) -> Result<(), String> {
-        let has_level_9 = self.upgraded_claim.is_some();
-        self.venue.book = Some(if has_level_9 { Book::with_scenarios() } else { Book::default() });
+        let has_standard_answers = self.upgraded_claim.is_some();
+        self.venue.book =
+            Some(if has_standard_answers { Book::with_scenarios() } else { Book::default() });
         self.finalize();
         self.execute(self.trader, Command::Deal(style));
         self.recover()?;

@@ -1,6 +1,6 @@
 //! The register's limits and deadlines, and what it takes over in an upgrade. `venues` draws the rest.
 
-use super::super::super::initiator::COPIES_MAX;
+use super::super::super::dialling::initiator::COPIES_MAX;
 use super::level_9::line;
 use super::{Command, Line};
 use crate::service::fix_acceptor::Action;
