@@ -9,7 +9,7 @@ const LARGE_TYPES: [(&str, &str, usize); 6] = [
     ("Election", "src/engine/control/election", 191),
     ("Turn", "src/engine/machine/fix", 140),
     ("Controller", "src/engine/control/controller", 98),
-    ("State", "src/engine/machine/session", 120),
+    ("State", "src/engine/machine/session", 119),
     ("World", "src/sim", 196),
 ];
 
