@@ -30,7 +30,7 @@ pub struct Census {
     /// The number of sessions whose hello had another key.
     pub found: usize,
     pub named: [Option<(SessionId, SocketAddr)>; NAMED_MAX],
-    /// The number of sessions whose client has not connected to this leader.
+    /// The number of sessions whose client or gateway has no connection to this leader.
     pub unconnected: usize,
 }
 
@@ -85,11 +85,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
                 pass.found += 1;
             }
+            // Only the gateway's own hello had a key, and the gateway may return with the old one.
+            pass.unconnected += usize::from(clients.channels.has_lost_gateway(channel));
         }
         census.next_channel += STEP_CHANNELS;
         if census.next_channel >= clients.ingress.len() {
             let sessions = self.state.sessions().count();
-            pass.unconnected = sessions.saturating_sub(clients.channels.open_count());
+            pass.unconnected += sessions.saturating_sub(clients.channels.open_count());
             let _ = census.results.try_send(*pass); // another pass follows
             pass.key = 0;
         }

@@ -1,8 +1,14 @@
 //! Many sessions on one channel.
 
+use core::sync::atomic::AtomicU8;
+use std::sync::Arc;
+
 use super::gateway_rig::Rig;
 use super::runs::{LOSSY, world};
 use super::{Faults, address};
+use crate::clients::identities::IdentityLink;
+use crate::clients::key_census::KeyCensus;
+use crate::core::Core;
 use quorate_base::frame::FrameHeader;
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
 use quorate_base::link::ControlToCore;
@@ -168,4 +174,34 @@ fn gateway_waits_for_level_4_and_works_through_a_follower() {
     rig.gateway.send(key, b"b").unwrap();
     rig.until(|rig| rig.replies == [(key, b"a".to_vec()), (key, b"b".to_vec())]);
     assert!(rig.gateway.counters().forwarded > 0);
+}
+
+#[test]
+fn key_census_counts_the_sessions_of_a_lost_gateway_as_unconnected() {
+    let mut rig = Rig::new(world(LEVEL_5, Faults::default()));
+    rig.open::<3>();
+    let (results, censuses) = crossbeam_channel::bounded(1);
+    let census =
+        KeyCensus::new(Arc::new(AtomicU8::new(2)), results, crossbeam_channel::bounded(1).0);
+    let core = &mut rig.world.nodes[0].core;
+    core.link_identities(IdentityLink {
+        changes: crossbeam_channel::never(),
+        keys: crossbeam_channel::never(),
+        spare: crossbeam_channel::never(),
+        copies: crossbeam_channel::bounded(1).0,
+        applied: Arc::default(),
+        census: Some(Box::new(census)),
+        names: None,
+    });
+    let unconnected = |core: &mut Core<_, _, _>| loop {
+        core.take_key_census();
+        if let Ok(census) = censuses.try_recv() {
+            break census.unconnected;
+        }
+    };
+    assert_eq!(unconnected(core), 0);
+    let channels = &mut core.clients.channels;
+    let gateway = channels.open_lanes().find(|channel| channels.is_gateway(*channel)).unwrap();
+    channels.close(gateway);
+    assert_eq!(unconnected(core), 4, "the gateway's own session, and those that it carried");
 }

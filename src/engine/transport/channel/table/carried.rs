@@ -138,6 +138,12 @@ impl ChannelTable {
         self.channels[channel.0 as usize].route.is_carried()
     }
 
+    /// Whether a channel is a carried one whose gateway's channel has closed or let it go.
+    #[must_use]
+    pub fn has_lost_gateway(&self, channel: ChannelIndex) -> bool {
+        self.is_carried(channel) && self.via(channel).is_none()
+    }
+
     /// As [`ChannelTable::open`], for a hello that came through a gateway.
     pub fn open_carried(
         &mut self,
