@@ -67,7 +67,10 @@ fn is_legal(from: &Phase, to: &Phase, reason: Reason) -> bool {
         Reason::Persisted => matches!(
             (from, to),
             (Persisting { intent: Intent::Vote { .. } | Intent::Found { .. }, .. }, Waiting { .. })
-                | (Persisting { intent: Intent::Campaign { .. }, .. }, Candidate(_))
+                | (
+                    Persisting { intent: Intent::Campaign { .. }, .. },
+                    Candidate(_) | Waiting { .. }
+                )
                 | (Persisting { intent: Intent::Readmit { .. }, .. }, Following { .. })
                 | (Persisting { intent: Intent::SyncLog { .. }, .. }, SyncingLog)
         ),

@@ -87,12 +87,14 @@ impl Election {
         transfer: bool,
         recency: Recency,
     ) {
-        let mut ballots = vec![None; self.settings.members.len()];
-        if self.is_voter() {
-            let incarnation = self.settings.incarnation;
-            ballots[self.own] =
-                Some(Ballot { standing: self.voter_status, incarnation, led: self.last_led });
+        // A new member list cannot interrupt the fence or the write, so it takes effect here.
+        if !self.settings.members[self.own].is_electable() {
+            return self.transition(Phase::Waiting { until: now }, Reason::Persisted);
         }
+        let mut ballots = vec![None; self.settings.members.len()];
+        let incarnation = self.settings.incarnation;
+        ballots[self.own] =
+            Some(Ballot { standing: self.voter_status, incarnation, led: self.last_led });
         let half_ns = self.election_ns() / 2;
         let until = now.plus(half_ns + self.draw(half_ns / 2));
         let candidacy = Candidacy { leadership, recency, transfer, ballots, ask_at: now, until };

@@ -2,7 +2,7 @@
 
 use crate::election::Input;
 use crate::election::rig::{Rig, Role, leadership, member, recency, settings};
-use crate::message::{Message, VoterStatus};
+use crate::message::{Envelope, Message, VoterStatus};
 use quorate_base::link::Recency;
 use quorate_base::types::{Incarnation, Nanos, NodeId};
 
@@ -31,6 +31,25 @@ fn node_copies_the_newer_log_of_a_voter_that_its_own_list_keeps_from_leading() {
     rig.nodes[1].recency = recency(3, 128);
     assert!(rig.until(20_000, |rig| rig.leader() == Some(0)).is_some(), "{:?}", rig.leaders);
     assert_eq!(rig.nodes[0].pulls, [NodeId(1)]);
+}
+
+#[test]
+fn node_that_may_no_longer_lead_when_its_own_vote_is_stored_asks_for_no_votes() {
+    for (voter, priority, asks) in [(true, 1, true), (false, 1, false), (true, 0, false)] {
+        let mut rig = Rig::lived(&[1; 3]);
+        rig.nodes[0].machine.handle(rig.now, Input::Tick);
+        rig.deliver(0, 1, 1, Message::Lead { founder: None, covers: false });
+        let stand =
+            Envelope { from: NodeId(1), leadership: leadership(1), message: Message::Stand };
+        rig.nodes[0].machine.handle(rig.now, Input::Message(stand));
+        let mut members = rig.nodes[0].settings.members.clone();
+        members[0].voter = voter;
+        members[0].priority = priority;
+        rig.nodes[0].machine.set_members(rig.now, &members);
+        rig.execute(0);
+        let mut sent = rig.sent.iter().map(|(_, sent)| sent.message);
+        assert_eq!(sent.any(|message| matches!(message, Message::VoteRequest { .. })), asks);
+    }
 }
 
 #[test]
