@@ -174,13 +174,15 @@ impl OutputReader {
         self.head = self.store.queue.head();
         let mut catalog = self.store.lock_and_drain();
         self.version = self.store.queue.tail();
-        // An open file would keep the space of a purged segment in use.
+        // An open file would keep the space of a purged segment in use, and a rebuilt index is another file.
         let changed = core::mem::replace(&mut self.changes, catalog.changes) != catalog.changes;
-        let is_unlisted = |open: &mut (u64, FileKind, File)| catalog.segment_mut(open.0).is_none();
-        let unlisted: Vec<_> =
-            if changed { self.files.extract_if(.., is_unlisted).collect() } else { Vec::new() };
+        let is_stale = |open: &mut (u64, FileKind, File)| {
+            open.1 == FileKind::Index || catalog.segment_mut(open.0).is_none()
+        };
+        let stale: Vec<_> =
+            if changed { self.files.extract_if(.., is_stale).collect() } else { Vec::new() };
         drop(catalog);
-        drop(unlisted);
+        drop(stale);
         self.version
     }
 

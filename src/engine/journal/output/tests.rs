@@ -390,6 +390,23 @@ fn a_corrupt_or_missing_index_is_rebuilt() {
 }
 
 #[test]
+fn reader_stops_using_an_index_that_was_rebuilt() {
+    let mut rig = filled(settings(), 300);
+    let first_read = |reader: &mut OutputReader| {
+        reader.poll();
+        format!("{:?}", reader.read(&mut Cursor::new(TRADES, 1), 700, |_, _| {}))
+    };
+    let mut earlier = rig.reader();
+    assert!(first_read(&mut earlier).starts_with("Ok"));
+    // The new index lists no run, because the segment's first messages are corrupt.
+    rig.disk.rot(&output_segment_name(0), 100, |bytes| bytes[..200].fill(0xFF));
+    rig.disk.remove(&index_name(0)).unwrap();
+    assert!(matches!(rig.read(TRADES, 1).1, Some(ReadError::Io(_))));
+    rig.settle();
+    assert_eq!(first_read(&mut earlier), first_read(&mut rig.reader()));
+}
+
+#[test]
 fn a_full_disk_is_reported_and_loses_nothing_that_fits_in_memory() {
     let mut rig = filled(settings(), 100);
     rig.disk.set_space(Some(0));
