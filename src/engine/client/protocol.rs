@@ -23,8 +23,8 @@ use quorate_transport::auth::proof::Prover;
 use quorate_transport::channel::claimant::Claimant;
 use quorate_transport::channel::message::{AnswerKind, RequestHeader, RequestKind};
 use quorate_transport::stream::datagram::{
-    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT, REFUSE_OLD_CLIENT,
-    REFUSE_REPLACED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
+    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT, REFUSE_NAMES_CLIENT,
+    REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 
 /// A named client starts below this epoch, and so replaces nobody before a leader has answered it.
@@ -308,6 +308,11 @@ impl Protocol {
             }
             REFUSE_REPLACED | REFUSE_LOW_EPOCH => Refused::NotOurs,
             UNKNOWN_SESSION if detail & REFUSE_OLD_CLIENT != 0 => Refused::NotOurs,
+            UNKNOWN_SESSION
+                if detail & REFUSE_NAMES_CLIENT != 0 && stamp != self.hold.claimant().id =>
+            {
+                Refused::NotOurs
+            }
             UNKNOWN_SESSION if claims && self.hold.recalls() && detail & REFUSE_AT_LEVEL_5 == 0 => {
                 self.obstacle = Some(Obstacle::NeedsUpgrade);
                 Refused::NeedsUpgrade

@@ -27,7 +27,6 @@ use quorate_transport::auth::proof::{HelloProof, Issuers};
 use quorate_transport::channel::claimant::SESSION_FENCED_ONLY;
 use quorate_transport::stream::datagram::{
     DatagramKind, HelloBody, REFUSE_BAD_CREDENTIAL, REFUSE_NO_IDENTITY_KEY, RefuseBody,
-    RefuseReason,
 };
 use quorate_transport::stream::network::Network;
 
@@ -111,7 +110,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let reason = match issued.map(|issued| self.serving.identities.keys.find(issued.key)) {
             // A takeover gets the exact reason, because the session may still be open.
             None if session.0 != 0 && session.0 & SESSION_FENCED_ONLY == 0 => {
-                self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
+                let identities = self.state.identities();
+                let has_closes =
+                    self.serving.identities.closed == (self.fence, identities.registry().changed());
+                // Until a close is applied, it is open whether the client's own has ended its name.
+                if !has_closes || identities.of_session(session) != Some((name, id)) {
+                    super::unknown_session::refuse(
+                        self,
+                        now,
+                        from,
+                        (session, body.nonce.get()),
+                        hello.claimant,
+                    );
+                }
                 return None;
             }
             None => REFUSE_BAD_CREDENTIAL,

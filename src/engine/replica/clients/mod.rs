@@ -32,6 +32,7 @@ mod reply_run;
 mod resent;
 pub(super) mod session_queue;
 mod text;
+mod unknown_session;
 
 use core::net::SocketAddr;
 use core::sync::atomic::Ordering;
@@ -84,9 +85,9 @@ use quorate_transport::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerK
 use quorate_transport::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_FENCED, FLAG_LANE, FLAG_RUNS,
-    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT,
-    REFUSE_NAMES_SUSPENDED, REFUSE_OVERLOADED, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody,
-    RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
+    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_LOW_EPOCH, REFUSE_NAMES_SUSPENDED,
+    REFUSE_OVERLOADED, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
+    WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -447,13 +448,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     hello.claimant.id,
                 );
             }
-            if self.state.keeps_name_of(session, pending.nonce) {
-                let reason = RefuseReason::UnknownSession;
-                self.counters.refused(reason);
-                let detail = REFUSE_AT_LEVEL_5 | REFUSE_NAME_KEPT;
-                return self.refuse_claim(now, from, pending.nonce, reason as u32, detail, 0);
-            }
-            return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
+            return unknown_session::refuse(
+                self,
+                now,
+                from,
+                (session, pending.nonce),
+                hello.claimant,
+            );
         }
         if let Some(epoch) = pending.epoch_to_reopen(self.state.sessions()) {
             return self.refuse_claim(now, from, pending.nonce, REFUSE_LOW_EPOCH, 0, epoch);

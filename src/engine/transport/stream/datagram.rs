@@ -103,6 +103,9 @@ pub const REFUSE_IDENTITY_LIMIT: u32 = 1 << 22;
 /// With [`RefuseReason::SessionsFull`]: the anonymous clients have reached the limit in the lower 16 bits.
 #[doc(hidden)]
 pub const REFUSE_ANONYMOUS_LIMIT: u32 = 1 << 23;
+/// With an unknown session: the header's `stamp` is the id of the client whose hello is refused.
+#[doc(hidden)]
+pub const REFUSE_NAMES_CLIENT: u32 = 1 << 24;
 
 /// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

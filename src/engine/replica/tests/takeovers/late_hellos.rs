@@ -1,4 +1,4 @@
-//! Hellos of a named client that arrive after its session has ended.
+//! Hellos of a named client, and their answers, that arrive after its session has ended.
 
 use zerocopy::FromBytes;
 
@@ -8,7 +8,7 @@ use super::super::runs::client_settings;
 use super::super::{Faults, TestNetwork, address};
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_client::{Client, ClientSettings, ClientState, CloseCause, Outcome};
-use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Starts the next client of the name, and returns its index.
 fn start(rig: &mut Rig) -> usize {
@@ -65,4 +65,39 @@ fn late_hello_does_not_replace_the_next_client_of_a_closed_name() {
     deliver_hellos(&mut rig);
     assert!(!rig.users[successor].replaced);
     assert_eq!(rig.execute(successor, &[b"second"]), [Outcome::Applied]);
+}
+
+#[test]
+fn late_confirmation_of_a_close_does_not_end_the_next_session_of_the_name() {
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
+    let first = start(&mut rig);
+    assert_eq!(rig.execute(first, &[b"first"]), [Outcome::Applied]);
+    let Library::Own(client) = &mut rig.users[first].library else { unreachable!() };
+    client.close(rig.world.now);
+    let mut confirmation = None;
+    while rig.users[first].state() != ClientState::Closed(CloseCause::Asked) {
+        rig.world.run_paced(1, 20);
+        let wire = rig.world.wire.borrow();
+        let refusal = wire.flying.iter().rfind(|(.., bytes)| {
+            let header = DatagramHeader::ref_from_prefix(bytes).unwrap().0;
+            header.kind == DatagramKind::Refuse as u8 && header.flags & FLAG_LANE == 0
+        });
+        confirmation = refusal.map(|(.., bytes)| bytes.clone()).or(confirmation);
+        drop(wire);
+        rig.step();
+    }
+    let confirmation = confirmation.unwrap();
+
+    let successor = start(&mut rig);
+    assert_eq!(rig.execute(successor, &[b"second"]), [Outcome::Applied]);
+    // Without its channel, the client sends hellos, and so listens to refusals.
+    rig.world.nodes[0].core.clients.channels.close_all();
+    rig.users[successor].send(b"third");
+    for _ in 0..200 {
+        let late =
+            (rig.world.now, 0, address(0), address(1000 + successor as u16), confirmation.clone());
+        rig.world.wire.borrow_mut().flying.push(late);
+        rig.step();
+    }
+    assert_eq!(rig.users[successor].state(), ClientState::Open);
 }
