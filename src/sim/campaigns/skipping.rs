@@ -78,6 +78,8 @@ pub(crate) struct Skipping {
     crashes_left: u64,
     /// A node has applied the entry without a panic.
     applied: bool,
+    /// A node began the phase as provisional. It cannot prove anything about the entries before it had caught up.
+    had_provisional: bool,
     /// The commands before the phase, and those that were acknowledged in it.
     before: Vec<u64>,
     answered: BTreeSet<u64>,
@@ -205,7 +207,9 @@ impl Skipping {
             let answer = controller.resolve(Resolution { entry, skip }, Who::default());
             world.trace.line(world.now, || format!("node {leader}: skip = {skip}: {answer:?}"));
             if answer.is_err_and(|why| !why.may_pass()) {
-                if !world.machines.iter().any(|it| it.is_fixed || it.may_have_forgotten()) {
+                if !self.had_provisional
+                    && !world.machines.iter().any(|it| it.is_fixed || it.may_have_forgotten())
+                {
                     return violation(format!("every node panics, but the answer is {answer:?}"));
                 }
                 world.coverage.hit("skip-refused", 1);
@@ -298,6 +302,7 @@ pub(crate) fn begin_skipping(world: &mut World) -> Result<(), Violation> {
         to_pause: 0,
         crashes_left: world.nemesis.random.below(4),
         applied: false,
+        had_provisional: world.machines.iter().any(Machine::may_have_forgotten),
         before,
         answered: BTreeSet::new(),
         skipped: 0,
