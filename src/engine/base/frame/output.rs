@@ -192,6 +192,14 @@ macro_rules! name_conversions {
                 core::str::from_utf8(unpadded(&self.0)).expect("names are ASCII")
             }
 
+            /// Returns the bytes of the text.
+            #[doc(hidden)]
+            #[inline]
+            #[must_use]
+            pub fn as_bytes(&self) -> &[u8] {
+                unpadded(&self.0)
+            }
+
             /// Returns the name padded with zeros, for a snapshot or a message.
             #[must_use]
             pub const fn to_bytes(self) -> [u8; NAME_BYTES] {

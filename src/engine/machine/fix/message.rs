@@ -8,8 +8,9 @@ use core::fmt;
 use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::recycled::Recycled;
 use super::tag;
-use super::value::{self, Buffer};
+use super::value;
 use quorate_base::types::Timestamp;
 
 pub(super) const IN_BODY: u8 = 1;
@@ -94,15 +95,19 @@ impl<'a> Message<'a> {
     }
 
     /// Iterates over the fields in their order. A repeating group is one field.
+    #[inline]
     pub fn fields(mut self) -> impl Iterator<Item = Field<'a>> {
-        core::iter::from_fn(move || {
-            let ((field, level), start) = (self.take()?, self);
-            // Few fields start a group, so the next field's depth is read without decoding it.
-            if self.0.get(DEPTH_OFFSET).is_some_and(|&depth| depth > level) {
-                self.skip_while(|_, depth| depth > level);
-            }
-            Some(Field { members: start.before(self), ..field })
-        })
+        core::iter::from_fn(
+            #[inline(always)]
+            move || {
+                let ((field, level), start) = (self.take()?, self);
+                // Few fields start a group, so the next field's depth is read without decoding it.
+                if self.0.get(DEPTH_OFFSET).is_some_and(|&depth| depth > level) {
+                    self.skip_while(|_, depth| depth > level);
+                }
+                Some(Field { members: start.before(self), ..field })
+            },
+        )
     }
 
     /// All fields, including those inside groups.
@@ -110,8 +115,8 @@ impl<'a> Message<'a> {
         core::iter::from_fn(move || Some(self.take()?.0))
     }
 
-    fn depth(mut self) -> Option<u8> {
-        Some(self.take()?.1)
+    fn depth(self) -> Option<u8> {
+        self.0.get(DEPTH_OFFSET).copied()
     }
 
     #[inline]
@@ -174,7 +179,7 @@ impl fmt::Debug for Message<'_> {
 
 /// The bytes of a [`Message`].
 #[derive(Clone, Default)]
-pub(super) struct Fields(pub(super) Buffer);
+pub(super) struct Fields(pub(super) Recycled);
 
 impl Fields {
     pub(super) fn push(&mut self, tag: u32, value: &[u8], flags: u8, depth: u8) {
@@ -216,7 +221,9 @@ impl<'de> Deserialize<'de> for Fields {
             }
 
             fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Fields, E> {
-                Ok(Fields(value::to_buffer(bytes)))
+                let mut fields = Fields::default();
+                fields.0.extend_from_slice(bytes);
+                Ok(fields)
             }
         }
 

@@ -22,6 +22,7 @@ pub(crate) mod outgoing;
 pub mod outlet;
 #[doc(hidden)]
 pub mod record;
+mod recycled;
 #[doc(hidden)]
 pub mod resend;
 #[doc(hidden)]

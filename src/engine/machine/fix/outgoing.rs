@@ -64,7 +64,13 @@ impl Outgoing {
     /// Not inlined, so that each call of [`Outgoing::field`] stays short.
     #[inline(never)]
     fn blank_separators(&mut self, start: usize) {
-        for byte in self.bytes[start..].iter_mut().filter(|byte| **byte == SOH) {
+        let value = &mut self.bytes[start..];
+        if let Some(last) = value.last_chunk()
+            && !value.as_chunks().0.iter().chain([last]).any(|word| has_separator(*word))
+        {
+            return;
+        }
+        for byte in value.iter_mut().filter(|byte| **byte == SOH) {
             *byte = b' ';
         }
     }
@@ -111,5 +117,32 @@ impl Outgoing {
 
     fn verbatim(&mut self, tag: u32, value: &[u8]) {
         ((tag, "="), (value, "\x01")).append_to_buffer(&mut self.bytes);
+    }
+}
+
+/// Tests eight bytes at once: only a byte that is 0 borrows from its top bit.
+#[inline(always)]
+fn has_separator(bytes: [u8; 8]) -> bool {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let word = u64::from_le_bytes(bytes) ^ u64::from_le_bytes([SOH; 8]);
+    word.wrapping_sub(ONES) & !word & ONES << 7 != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn separator_is_blanked_at_every_place_of_a_value() {
+        for length in 1..=25 {
+            for place in 0..length {
+                let with = |byte| {
+                    [&vec![b'x'; place][..], &[byte], &vec![b'x'; length - place - 1]].concat()
+                };
+                let mut message = Outgoing::new("B");
+                message.field(58, &with(SOH)[..]);
+                assert_eq!(message.as_bytes(), [b"35=B\x0158=", &with(b' ')[..], b"\x01"].concat());
+            }
+        }
     }
 }

@@ -124,28 +124,57 @@ fn append_digits(digits: u64, count: u32, out: &mut Buffer) {
     out.extend_from_front(&(digits | u64::from_le_bytes([b'0'; 8])).to_le_bytes(), count as usize);
 }
 
-fn append_number(number: u64, out: &mut Buffer) {
-    const BASE: u64 = 100_000_000;
-    let append_front = |number, out: &mut Buffer| {
-        let digits = match number {
-            ..1000 => ((number / 100) | (number / 10 % 10) << 8 | (number % 10) << 16) << 40,
-            _ => eight_digits(number),
+/// The digits of `eight_digits`, without the leading zeros.
+#[inline(always)]
+fn append_front(digits: u64, out: &mut Buffer) {
+    let zero_bits = (digits | 1 << 56).trailing_zeros() & !7;
+    append_digits(digits >> zero_bits, 8 - zero_bits / 8, out);
+}
+
+/// For each number below 1,000, its text without leading zeros, and then the length of that text.
+static SMALL_NUMBERS: [[u8; 4]; 1000] = {
+    let mut texts = [[0; 4]; 1000];
+    let mut number = 0;
+    while number < texts.len() {
+        let [hundreds, tens, ones] = [
+            b'0' + (number / 100) as u8,
+            b'0' + (number / 10 % 10) as u8,
+            b'0' + (number % 10) as u8,
+        ];
+        texts[number] = match number {
+            ..10 => [ones, 0, 0, 1],
+            10..100 => [tens, ones, 0, 2],
+            _ => [hundreds, tens, ones, 3],
         };
-        let zeros = (digits | 1 << 56).trailing_zeros() / 8;
-        append_digits(digits >> (8 * zeros), 8 - zeros, out);
-    };
-    if number < 10 {
-        return out.extend_from_slice(&[b'0' + number as u8]);
-    } else if number < BASE {
-        return append_front(number, out);
+        number += 1;
+    }
+    texts
+};
+
+#[inline(always)]
+fn append_number(number: u64, out: &mut Buffer) {
+    match usize::try_from(number).ok().and_then(|index| SMALL_NUMBERS.get(index)) {
+        Some(text) => out.extend_from_front(text, text[3].into()),
+        None => append_large(number, out),
+    }
+}
+
+#[inline(never)]
+fn append_large(number: u64, out: &mut Buffer) {
+    const BASE: u64 = 100_000_000;
+    if number < BASE {
+        return append_front(eight_digits(number), out);
     } else if number < BASE * BASE {
-        append_front(number / BASE, out);
+        append_front(eight_digits(number / BASE), out);
     } else {
-        append_front(number / (BASE * BASE), out);
+        append_number(number / (BASE * BASE), out); // at most 1,844
         append_digits(eight_digits(number / BASE % BASE), 8, out);
     }
     append_digits(eight_digits(number % BASE), 8, out);
 }
+
+/// The powers of ten whose fractions fit [`eight_digits`].
+const UNITS: [u64; 9] = [1, 10, 100, 1000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
 
 macro_rules! integers {
     ($($type:ty),+) => {$(
@@ -169,23 +198,37 @@ impl FieldValue for Decimal {
 
     #[inline]
     fn append_to_buffer(&self, out: &mut Buffer) {
-        let (units, places) = (self.0.unsigned_abs(), u32::from(self.1));
-        let unit = 10_u64.checked_pow(places);
-        let (whole, mut fraction) = unit.map_or((0, units), |unit| (units / unit, units % unit));
+        let units = self.0.unsigned_abs();
+        let places = usize::from(self.1);
         (self.0 < 0).then_some('-').append_to_buffer(out);
-        append_number(whole, out);
-        if fraction == 0 {
-            return;
+        let Some(&unit) = UNITS.get(places) else { return append_fine(units, self.1.into(), out) };
+        append_number(units / unit, out);
+        let fraction = units % unit;
+        if fraction != 0 {
+            let digits = eight_digits(fraction.wrapping_mul(UNITS[8 - places]));
+            out.extend_from_slice(b".");
+            append_digits(digits, 8 - digits.leading_zeros() / 8, out);
         }
-        out.extend_from_slice(b".");
-        for _ in fraction.ilog10() + 1..places {
-            out.extend_from_slice(b"0");
-        }
-        while fraction.is_multiple_of(10) {
-            fraction /= 10;
-        }
-        append_number(fraction, out);
     }
+}
+
+/// Writes a decimal with more than eight places.
+#[inline(never)]
+fn append_fine(units: u64, places: u32, out: &mut Buffer) {
+    let unit = 10_u64.checked_pow(places);
+    let (whole, mut fraction) = unit.map_or((0, units), |unit| (units / unit, units % unit));
+    append_number(whole, out);
+    if fraction == 0 {
+        return;
+    }
+    out.extend_from_slice(b".");
+    for _ in fraction.ilog10() + 1..places {
+        out.extend_from_slice(b"0");
+    }
+    while fraction.is_multiple_of(10) {
+        fraction /= 10;
+    }
+    append_number(fraction, out);
 }
 
 /// UTC, in milliseconds.
@@ -314,21 +357,16 @@ pub(super) fn float(text: &[u8]) -> Option<(i64, &[u8], &[u8])> {
 
 pub(super) fn decimal(text: &[u8], places: u8) -> Option<i64> {
     let (sign, text) = split_sign(text);
-    // The places that are left, once the point has been read.
-    let (mut units, mut left) = (0_i64, None::<u8>);
-    for &byte in text {
-        match (byte, left) {
-            (b'.', None) => left = Some(places),
-            (b'0', Some(0)) => {}
-            (b'0'..=b'9', None | Some(1..)) => {
-                units = units.checked_mul(10)?.checked_add((byte - b'0').into())?;
-                left = left.map(|left| left - 1);
-            }
-            _ => return None,
-        }
+    let push = |units: i64, byte: u8| {
+        let digit = Some(byte.wrapping_sub(b'0')).filter(|digit| *digit < 10)?;
+        units.checked_mul(10)?.checked_add(digit.into())
+    };
+    let mut bytes = text.iter().copied();
+    let mut units = bytes.by_ref().take_while(|byte| *byte != b'.').try_fold(0, push)?;
+    for _ in 0..places {
+        units = push(units, bytes.next().unwrap_or(b'0'))?;
     }
-    let units = (0..left.unwrap_or(places)).try_fold(units, |units, _| units.checked_mul(10))?;
-    (text.len() > usize::from(left.is_some())).then_some(sign * units)
+    (bytes.all(|byte| byte == b'0') && !matches!(text, b"" | b".")).then_some(sign * units)
 }
 
 pub(super) fn date(text: &[u8]) -> Option<Date> {
@@ -394,6 +432,21 @@ mod tests {
             values.map(|(units, places)| text(Decimal(units, places))),
             ["0", "1.25", "-0.005", "12", "1200", "0.15", "-0.09223372036854775808"]
         );
+    }
+
+    #[test]
+    fn decimals_of_all_sizes_are_written_as_the_standard_library_does_and_read_back() {
+        for step in 0..20_000_u64 {
+            let units = (step.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (1 + step % 63)) / 100
+                * 10_u64.pow(step as u32 % 3);
+            let places = (step % 13) as usize;
+            let unit = 10_u64.pow(places as u32);
+            let padded = format!("-{}.{:0places$}", units / unit, units % unit);
+            let value = Decimal(-units.cast_signed(), places as u8);
+            let expected = padded.trim_end_matches('0').trim_end_matches('.');
+            assert_eq!(text(value), if units == 0 { "0" } else { expected });
+            assert_eq!(Decimal::parse(padded.as_bytes(), value.1), Some(value));
+        }
     }
 
     #[test]

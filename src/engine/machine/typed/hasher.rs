@@ -2,11 +2,25 @@
 //!
 //! The hashes are part of the state hash of stored logs, so this mapping must never change.
 
+use core::any::Any;
 use core::fmt::Error;
 
 use serde::ser::{self, Serialize};
 
-use crate::service::Fingerprint;
+use crate::service::{Fingerprint, IdentityName};
+
+/// A key with the same hash as `K`. An identity's name skips the check that it is UTF-8.
+pub(super) struct Key<'a, K>(pub(super) &'a K);
+
+impl<K: Serialize + 'static> Serialize for Key<'_, K> {
+    #[inline(always)]
+    fn serialize<S: ser::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match (self.0 as &dyn Any).downcast_ref::<IdentityName>() {
+            Some(name) => serializer.serialize_bytes(name.as_bytes()),
+            None => self.0.serialize(serializer),
+        }
+    }
+}
 
 /// Returns the hash of `value`.
 #[inline]
@@ -97,6 +111,7 @@ impl<const MARKS_ENDS: bool> ser::Serializer for &mut Hasher<MARKS_ENDS> {
     fn serialize_str(self, value: &str) -> Result<(), Error> {
         self.serialize_bytes(value.as_bytes())
     }
+    #[inline]
     fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
         self.hash = self.hash.bytes(value);
         Ok(())

@@ -16,7 +16,7 @@ use std::io::{self, Read, Write};
 
 use super::cleared::{Cleared, trim};
 use super::encoded::{Decoder, write_sequence};
-use super::hasher::hash;
+use super::hasher::{Key, hash};
 use super::planted::is_planted;
 use super::repeats::{Repeats, is_large};
 use super::review::{Pending, Review, Unstorable, check, is_plain};
@@ -114,7 +114,7 @@ fn hash_now<K: Value + Eq, V: Value>(
     value: &V,
 ) -> u64 {
     let is_last = size_of::<V>() > 16 && undo.last().is_some_and(|(changed, _)| changed == key);
-    if is_last { last } else { hash(&(key, value)) }
+    if is_last { last } else { hash(&(Key(key), value)) }
 }
 
 /// How much more an entry's hash is with the key `given` than with the key `stored`.
@@ -202,7 +202,7 @@ macro_rules! map {
                 }
                 let old = match self.entries.entry(key.clone()) {
                     $module::Entry::Vacant(entry) => {
-                        self.last_hash = self.pending.hash(&(&key, &value));
+                        self.last_hash = self.pending.hash(&(Key(&key), &value));
                         self.hash = self.hash.wrapping_add(self.last_hash);
                         entry.insert(value);
                         None
@@ -210,7 +210,7 @@ macro_rules! map {
                     $module::Entry::Occupied(mut entry) => {
                         let (stored, old) = (entry.key(), entry.get());
                         let before = hash_now(&self.undo, self.last_hash, stored, old);
-                        self.last_hash = self.pending.hash(&(stored, &value));
+                        self.last_hash = self.pending.hash(&(Key(stored), &value));
                         self.hash = self.hash.wrapping_sub(before).wrapping_add(self.last_hash);
                         if differ(&key, stored) {
                             self.drift = self.drift.wrapping_sub(excess(&key, stored, old));
@@ -260,7 +260,7 @@ macro_rules! map {
                 }
                 self.undo.push((key.clone(), Some(value.clone())));
                 let result = change(value);
-                self.last_hash = self.pending.hash(&(stored, &*value));
+                self.last_hash = self.pending.hash(&(Key(stored), &*value));
                 self.hash = self.hash.wrapping_sub(before).wrapping_add(self.last_hash);
                 if other_form.is_some() {
                     self.drift = self.drift.wrapping_add(excess(key, stored, &*value));

@@ -106,6 +106,9 @@ impl<K, V> Table<K, V> {
     /// The entries that such a part holds.
     const PART_ENTRIES: usize = Self::PART_BUCKETS / 8 * 7;
 
+    /// Whether a search costs so much more than a comparison that every lookup should try [`Found`] first.
+    const HAS_LONG_KEYS: bool = size_of::<K>() >= 32;
+
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -147,6 +150,11 @@ impl<K: Ord + Hash, V> Table<K, V> {
     where
         K: Borrow<Q>,
     {
+        if Self::HAS_LONG_KEYS
+            && let Some((key, value)) = self.found_again(key)
+        {
+            return Some((key, value));
+        }
         let hash = self.hasher.hash_one(key);
         let part = self.part(hash);
         let bucket = part.find_bucket_index(hash, |(stored, _)| stored.borrow() == key)?;
@@ -155,8 +163,23 @@ impl<K: Ord + Hash, V> Table<K, V> {
         Some((key, value))
     }
 
+    #[inline(always)]
+    fn found_again<Q: Eq + ?Sized>(&self, key: &Q) -> Option<&(K, V)>
+    where
+        K: Borrow<Q>,
+    {
+        let found = self.found.0.load(Ordering::Relaxed);
+        let entry = self.part(found).get_bucket((found & BUCKET_BITS) as usize)?;
+        (entry.0.borrow() == key).then_some(entry)
+    }
+
     #[inline]
     pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        if Self::HAS_LONG_KEYS && self.found_again(key).is_some() {
+            let found = *self.found.0.get_mut();
+            let entry = self.part_mut(found).0.get_bucket_mut((found & BUCKET_BITS) as usize);
+            return entry.map(|(_, value)| value);
+        }
         let hash = self.hasher.hash_one(key);
         Some(&mut self.part_mut(hash).0.find_mut(hash, |(stored, _)| stored == key)?.1)
     }

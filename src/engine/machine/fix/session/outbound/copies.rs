@@ -44,8 +44,12 @@ struct Entry {
 
 #[derive(Clone)]
 enum Change {
-    Added,
-    Removed { index: usize, entry: Entry },
+    /// A copy was added, and `unasked` had this value.
+    Added(u64),
+    Removed {
+        index: usize,
+        entry: Entry,
+    },
     Unasked(u64),
 }
 
@@ -80,7 +84,11 @@ impl Copies {
         copy: Option<(u64, &[u8])>,
     ) -> Totals {
         let party = self.parties.entry(name).or_insert_with(|| PartyCopies::new(name));
-        self.undo.push((name, Change::Unasked(party.totals.unasked)));
+        let before = party.totals.unasked;
+        self.undo.push((
+            name,
+            if copy.is_some() { Change::Added(before) } else { Change::Unasked(before) },
+        ));
         party.totals.unasked += weight;
         self.hash = self.hash.wrapping_add(party.unasked_hash(weight));
         if let Some((number, fields)) = copy {
@@ -92,7 +100,6 @@ impl Copies {
             party.totals.bytes += fields.len() as u64;
             party.entries.push_back(Entry { number, place, hash });
             self.hash = self.hash.wrapping_add(hash);
-            self.undo.push((name, Change::Added));
         }
         party.totals
     }
@@ -186,7 +193,8 @@ impl Replicated for Copies {
         while let Some((name, change)) = self.undo.pop() {
             let party = self.parties.get_mut(&name).expect("counterparties are never removed");
             match change {
-                Change::Added => {
+                Change::Added(unasked) => {
+                    party.totals.unasked = unasked;
                     let Entry { place, .. } = party.entries.pop_back().expect("it was added");
                     party.totals.count -= 1;
                     party.totals.bytes -= place.len() as u64;

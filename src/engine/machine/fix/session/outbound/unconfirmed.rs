@@ -182,10 +182,10 @@ impl Unconfirmed {
 
     /// The oldest copy is the most likely to have arrived.
     fn displace_oldest(&mut self, name: IdentityName) {
-        let oldest = self.copies.starting_at(name, 0).next().map(|(at, it)| (at, to_buffer(it)));
-        let (number, fields) = oldest.expect("the counterparty has too many copies");
+        let oldest = self.copies.starting_at(name, 0).next().map(|(at, it)| (at, owned_id(it)));
+        let (number, id) = oldest.expect("the counterparty has too many copies");
         self.copies.remove(name, number..number + 1);
-        self.displace(name, number, &fields);
+        self.widen_displaced(name, number, id);
     }
 
     /// Records that message `number` is unconfirmed and has no copy.
@@ -195,12 +195,15 @@ impl Unconfirmed {
         number: u64,
         fields: &[u8],
     ) {
-        let id = exec_id(fields).map(|id| Bytes(id.into()));
+        self.widen_displaced(name, number, owned_id(fields));
+    }
+
+    fn widen_displaced(&mut self, name: IdentityName, number: u64, mut id: Option<Bytes>) {
         let widened = self.displaced.update(&name, |range| {
             if number < range.first {
-                (range.first, range.first_id) = (number, id.clone());
+                (range.first, range.first_id) = (number, id.take());
             } else if number > range.last {
-                (range.last, range.last_id) = (number, id.clone());
+                (range.last, range.last_id) = (number, id.take());
             }
         });
         if widened.is_none() {
@@ -457,6 +460,10 @@ impl Ledger {
 pub(in crate::fix::session) fn exec_id(fields: &[u8]) -> Option<&[u8]> {
     let id = fields.split(|&byte| byte == SOH).find_map(|field| field.strip_prefix(b"17="));
     id.filter(|id| id.len() <= ID_BYTES_MAX)
+}
+
+fn owned_id(fields: &[u8]) -> Option<Bytes> {
+    exec_id(fields).map(|id| Bytes(id.into()))
 }
 
 pub(in crate::fix::session) fn never_arrived(first: u64, last: u64) -> impl FieldValue {
