@@ -1,7 +1,7 @@
 //! Decides whether a segment file can be overwritten without anybody else seeing it change.
 #![allow(unsafe_code)] // no library has leases
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -10,9 +10,11 @@ use std::path::Path;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
-use super::file_system::overwrites_in_place;
+use super::file_system::{is_in_memory, overwrites_in_place};
 use super::links;
 
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
 /// `F_SETSIG` of linux/fcntl.h.
 const SET_SIGNAL: libc::c_int = 10;
 
@@ -22,9 +24,7 @@ pub(crate) fn can_recycle(path: &Path) -> bool {
     opened.is_ok_and(|file| {
         overwrites_in_place(&file)
             && is_open_only_here(&file)
-            && file
-                .metadata()
-                .is_ok_and(|found| found.nlink() == 1 && own_blocks(&file, found.len()))
+            && file.metadata().is_ok_and(|found| found.nlink() == 1 && own_blocks(&file, &found))
     })
 }
 
@@ -48,7 +48,12 @@ fn is_open_only_here(file: &File) -> bool {
 }
 
 /// Allocates holes and unshares reflinked blocks, so that no later write needs space.
-fn own_blocks(file: &File, length: u64) -> bool {
+fn own_blocks(file: &File, found: &Metadata) -> bool {
+    let length = found.len();
+    // A memory file system shares no pages and counts them exactly, and its `fallocate` visits each one.
+    if found.blocks() * BLOCK_BYTES >= length && is_in_memory(file) {
+        return true;
+    }
     match fallocate(file, FallocateFlags::UNSHARE_RANGE, 0, length) {
         Err(Errno::OPNOTSUPP) => fallocate(file, FallocateFlags::empty(), 0, length).is_ok(),
         unshared => unshared.is_ok(),

@@ -227,7 +227,7 @@ pub struct FrameWalker<S> {
     read_below: Position,
 }
 
-impl<S: LogBytes> FrameWalker<S> {
+impl<S> FrameWalker<S> {
     /// Starts a scan after the frame that `before` describes.
     pub fn new(source: S, segment_bytes: u64, before: Predecessor) -> Self {
         Self {
@@ -241,6 +241,15 @@ impl<S: LogBytes> FrameWalker<S> {
         }
     }
 
+    /// Continues with another source of the same log, and keeps what it has read ahead.
+    #[doc(hidden)]
+    pub fn with_source<T>(self, source: T) -> FrameWalker<T> {
+        let Self { segment_bytes, before, buffer, held, buffered, read_below, .. } = self;
+        FrameWalker { source, segment_bytes, before, buffer, held, buffered, read_below }
+    }
+}
+
+impl<S: LogBytes> FrameWalker<S> {
     /// The predecessor of the next frame.
     pub fn before(&self) -> Predecessor {
         self.before

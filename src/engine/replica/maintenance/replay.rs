@@ -139,8 +139,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         if let Ok(Some(first)) = gone_below(self.disk, from.before.position) {
             return Err(ReadFailure { position: from.before.position, cause: Cause::Gone(first) });
         }
-        let log = LogFiles::new(self.disk, self.segment_bytes);
-        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
+        let mut walker = self.walker(from);
         while walker.next_frame(limit)?.is_some() {}
         // A later record can skip one of these entries. The search ends where the log does.
         let _ = self.find_skipped(from, Position(u64::MAX), state.skipped_mut());
@@ -188,12 +187,40 @@ impl<D: Disk> ReplayLog<'_, D> {
         self.apply_watched(from, limit, bytes, Watch::OUTPUT, state, applied)
     }
 
+    pub(super) fn files(&self) -> LogFiles<'_, D> {
+        LogFiles::new(self.disk, self.segment_bytes)
+    }
+
+    fn walker(&self, from: Place) -> FrameWalker<LogFiles<'_, D>> {
+        FrameWalker::new(self.files(), self.segment_bytes, from.before)
+    }
+
     /// As [`ReplayLog::apply`], and calls `applied` with the end of each frame, and as `watch` says.
     pub(super) fn apply_watched<S: Service>(
         &self,
         from: Place,
         limit: Position,
         bytes: u64,
+        watch: Watch<'_>,
+        state: &mut State<S>,
+        applied: impl FnMut(&mut State<S>, Predecessor),
+    ) -> Result<Place, ReadFailure> {
+        self.apply_walked(
+            &mut self.walker(from),
+            from.generation,
+            (limit, bytes),
+            watch,
+            state,
+            applied,
+        )
+    }
+
+    /// As [`ReplayLog::apply_watched`], from the place of `walker`.
+    pub(super) fn apply_walked<S: Service>(
+        &self,
+        walker: &mut FrameWalker<LogFiles<'_, D>>,
+        mut generation: Generation,
+        (limit, bytes): (Position, u64),
         watch: Watch<'_>,
         state: &mut State<S>,
         mut applied: impl FnMut(&mut State<S>, Predecessor),
@@ -204,10 +231,7 @@ impl<D: Disk> ReplayLog<'_, D> {
             }
             applied(state, end);
         };
-        let log = LogFiles::new(self.disk, self.segment_bytes);
-        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
-        let mut generation = from.generation;
-        let enough = Position(from.before.position.0.saturating_add(bytes));
+        let enough = Position(walker.before().position.0.saturating_add(bytes));
         loop {
             let Predecessor { position, chain, .. } = walker.before();
             state.verify(position, chain);
@@ -256,8 +280,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         limit: Position,
         skipped: &mut Skipped,
     ) -> Result<(), ReadFailure> {
-        let log = LogFiles::new(self.disk, self.segment_bytes);
-        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
+        let mut walker = self.walker(from);
         while let Some(found) = walker.next_frame(limit).map_err(|failure| self.gone(failure))? {
             skipped.note(&found.header, found.payload);
         }
@@ -271,8 +294,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         entry: quorate_base::frame::entry_id::EntryId,
         limit: Position,
     ) -> Option<core::ops::Range<Position>> {
-        let log = LogFiles::new(self.disk, self.segment_bytes);
-        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
+        let mut walker = self.walker(from);
         walker.seek(limit, |at, header| at.plus(header.span()) > entry.position).ok()?;
         let found = walker.next_frame(limit).ok()??;
         entry

@@ -35,7 +35,7 @@ use quorate_base::mutants::Mutants;
 use quorate_base::types::{GroupId, Nanos, Position};
 use quorate_journal::Disk;
 use quorate_journal::output::OutputFloor;
-use quorate_journal::segment::reader::ReadFailure;
+use quorate_journal::segment::reader::{FrameWalker, ReadFailure};
 use quorate_journal::snapshot::{
     SnapshotError, SnapshotReader, Stamp, history, remove_unfinished, set_aside, set_aside_for,
     snapshot_name, snapshots, verify,
@@ -143,6 +143,8 @@ struct Work<S> {
     from: Position,
     at: Place,
     goal: Position,
+    /// The buffer and what the last step has read ahead. It holds no file, which could then not be recycled.
+    walker: Option<FrameWalker<()>>,
     confirmations: Confirmations,
 }
 
@@ -360,7 +362,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         } else {
             Confirmations::find(&self.log(), from, goal)
         };
-        self.work = Some(Work { state, from, at, goal, confirmations });
+        self.work = Some(Work { state, from, at, goal, walker: None, confirmations });
         Ok(1)
     }
 
@@ -425,8 +427,24 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let applied = work.state.sequence();
         work.confirmations.tell(work.state.sessions_mut(), applied);
         let on_entry = |end: Position| self.progress.advance(end.since(start));
-        let (watch, state) = (Watch::NOTHING.reporting(&on_entry), &mut work.state);
-        let at = self.log().apply_watched(work.at, work.goal, STEP_BYTES, watch, state, |_, _| {});
+        let watch = Watch::NOTHING.reporting(&on_entry);
+        let log = self.log();
+        let mut walker = match work.walker.take() {
+            Some(walker) => walker.with_source(log.files()),
+            None => FrameWalker::new(log.files(), log.segment_bytes, work.at.before),
+        };
+        let reach = (work.goal, STEP_BYTES);
+        let at = log.apply_walked(
+            &mut walker,
+            work.at.generation,
+            reach,
+            watch,
+            &mut work.state,
+            |_, _| {},
+        );
+        // After a step that has ended inside a run, the walker is ahead of the state.
+        let is_level = at.as_ref().is_ok_and(|at| at.before == walker.before());
+        work.walker = is_level.then(|| walker.with_source(()));
         work.at = at.map_err(|failure| match work.state.stopped() {
             Some(why) => io::Error::other(why),
             None => broken(failure),
