@@ -109,6 +109,8 @@ pub(super) struct Following {
     behind: Option<Behind>,
     /// The highest commit position that the leader has sent. It may be beyond this node's tail.
     leader_commit: Position,
+    /// The own commit position when this role began.
+    first_commit: Commit,
     /// The leader's newest send timestamp, and the local time at which it arrived.
     echo: (Nanos, Nanos),
     /// The verified and acknowledged positions in the last status.
@@ -294,6 +296,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             asking: Asking::at(now.at),
             behind: None,
             leader_commit: Position(0),
+            first_commit: self.commit,
             echo: (Nanos(0), now.at),
             reported: None,
             status_due: now.at,
@@ -693,7 +696,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Checks a follower at the end of a duty cycle that began with the commit position `before`.
     pub(super) fn assert_follower(&self, following: &Following, before: Commit) {
         assert_eq!(following.leadership, self.fence, "the core follows where it is fenced");
-        if self.commit > before && !following.is_behind() {
+        // The commit position may have advanced in another role, earlier in this cycle.
+        if self.commit > before.max(following.first_commit) && !following.is_behind() {
             assert!(self.commit.0 <= following.leader_commit, "the leader commits first");
         }
         let (verified, acked) = following.reported.unwrap_or_default();

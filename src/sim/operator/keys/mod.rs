@@ -51,6 +51,8 @@ pub(crate) struct Rotations {
     outdated: Option<usize>,
     /// Bit mask of the nodes whose removal was requested. A rotation need not wait for those.
     leaving: u32,
+    /// Bit mask of the two nodes that have begun the last rotation at once.
+    rivals: u32,
 }
 
 fn draw_secret(random: &mut Prng) -> [u8; SECRET_BYTES] {
@@ -101,7 +103,14 @@ impl Rotations {
         let stays = |node: &usize| leaving >> node & 1 == 0 && outdated != Some(*node);
         for node in (0..world.plan.nodes).filter(stays) {
             let own = world.key_file(node);
-            for other in (0..world.plan.nodes).filter(stays) {
+            // The next offer of `node` replaces the rival that a removed node has spread.
+            let has_rival = |other: &usize| {
+                let accepting = |keys: &Keyring| {
+                    keys.rotation().is_some_and(|it| it.phase == rotation::Phase::Accepting)
+                };
+                self.rivals & leaving != 0 && accepting(&world.key_file(*other)) && !accepting(&own)
+            };
+            for other in (0..world.plan.nodes).filter(|it| stays(it) && !has_rival(it)) {
                 if !KeyKind::ALL
                     .iter()
                     .all(|kind| accepts(&world.key_file(other), own.signer(*kind)))
@@ -188,6 +197,7 @@ impl Rotations {
             return Ok(());
         }
         self.begun += 1;
+        self.rivals = if draw < 3 && first != second { 1 << first | 1 << second } else { 0 };
         for node in if draw < 3 { vec![first, second] } else { vec![first] } {
             let secrets = draw_secrets(world, draw.is_multiple_of(2));
             let removed = removed(&world.process(node).controller);

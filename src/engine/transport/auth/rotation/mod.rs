@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //!
-//! * Every member accepts the group, client and identity key that any member uses.
+//! * Every member accepts the group, client and identity key that any member uses. If the first node of a
+//!   rival rotation is removed meanwhile, a member may lack them until the next offer.
 //! * No node leaves [`Phase::Waiting`] before an operator has told one of them to [`finish`].
 //! * Of two rotations that begin at once, the one with the higher fingerprint replaces the other. Its
 //!   first node never accepts the other one, so no node has begun to use those keys.
