@@ -9,6 +9,7 @@ import hashlib
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterable
@@ -26,6 +27,7 @@ PAGES = {
     "docs/reference/performance.md": [
         "whole-suite",
         "stages",
+        "tails",
         "loads",
         "overload",
         "builds",
@@ -46,6 +48,7 @@ GUIDED = "--guided guided/quorate"
 # The shell commands of each set.
 SETS = {
     "suite": [f"{SUITE} --parts memory,stages,exchange,failover --seconds 4", f"{SUITE} --parts disk --seconds 7 --resume"],
+    "tails": ["tails.py quorate quorate-bench"],
     "sessions": [
         "quorate-bench capacity --dir /dev/shm --rounds 3 --no-floor --payloads 288 --credential"
         " --gateway --sessions 1000 --active 1000 --in-flight 1"
@@ -116,13 +119,24 @@ STATE = [
 ]
 
 
+def gather_programs(plain: Path, scratch: Path) -> None:
+    """Puts the programs that the packages have into one directory, because `quorate-bench` runs the `quorate` beside it."""
+    shipped = scratch / "guided"
+    shipped.mkdir(parents=True)
+    for program in [plain.parent / "guided/quorate", plain / "quorate-bench", plain / "quorate-log"]:
+        shutil.copy(program, shipped)
+    (shipped / "examples").symlink_to(plain / "examples")
+
+
 def measure(name: str, programs: Path) -> None:
     """Runs a set and saves it, even if it is invalid."""
-    checksum = hashlib.sha256((programs / "quorate").read_bytes()).hexdigest()
+    checksum = hashlib.sha256((programs.parent / "guided/quorate").read_bytes()).hexdigest()
     scratch = ROOT / "target/figures" / checksum[:8]
-    scratch.mkdir(parents=True, exist_ok=True)
-    (scratch / "guided").unlink(missing_ok=True)
-    (scratch / "guided").symlink_to(programs.parent / "guided")
+    if not scratch.exists():
+        gather_programs(programs, scratch)
+    # Only the comparisons of the two builds run the plain one.
+    if GUIDED not in SETS[name][0]:
+        programs = scratch / "guided"
     path = [programs, programs / "examples", ROOT / "tools/peers/target/debug", ROOT / "tools/bench", os.environ["PATH"]]
     environment = os.environ | {"PATH": ":".join(map(str, path))}
 
@@ -189,10 +203,8 @@ def read_runs() -> dict[str, Json]:
         # The suite's own table withholds the figures of an invalid run, but these two are also read here.
         parts = [run["runs"]["stages"], run["runs"]["disk-rate"]] if name == "suite" else [run]
         why = [reason for part in parts for reason in part.get("why", [])]
-        # The comparison of the builds has its own section, and may be newer.
-        first = "steady" if GUIDED in SETS[name][0] else "suite"
-        if run["quorate_sha256"] != runs[first]["quorate_sha256"]:
-            why.append(f"it is from another build than the set {first}")
+        if run["quorate_sha256"] != runs["suite"]["quorate_sha256"]:
+            why.append("it is from another build than the set suite")
         if why:
             sys.exit(f"measure the set {name} again: {'; '.join(why)}")
     return runs
@@ -267,6 +279,13 @@ def tables(programs: Path) -> dict[str, str]:
             ["Stage", *(f"`{stage}`" for stage in STAGES)],
             [["p50, µs", *(rounded(stages[stage]["p50"]) for stage in STAGES)]],
         ),
+        "tails": table(
+            ["Commands per second", "When", "p50, µs", "p99, µs", "p99.9, µs"],
+            (
+                [f"{row['rate']:,}", row["when"], *(rounded(row["us"][key]) for key in ["p50", "p99", "p99_9"])]
+                for row in runs["tails"]["rows"]
+            ),
+        ),
         "loads": table(
             ["Load", "Commands per second", "p50, µs", "p99, µs"],
             ([title, *(rounded(load[key]) for key in ["per_second", "p50_us", "p99_us"])] for title, load in loads.items()),
@@ -310,6 +329,8 @@ def main() -> None:
     if not (programs / "quorate-bench").is_file():
         parser.error(f"{programs} has no quorate-bench; run `cargo build --release`, or pass --programs")
     if args.action == "measure":
+        if not (programs.parent / "guided/quorate").is_file():
+            parser.error(f"{programs.parent} has no guided/quorate; run `tools/package/guide`")
         for name in args.only:
             measure(name, programs)
     elif args.action == "write":

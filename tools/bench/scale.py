@@ -32,8 +32,7 @@ class Cluster:
         # Each node's longest duty cycle: its CPU time in ms, and the step that it was in.
         self.longest: dict[int, tuple[float, str]] = {}
 
-    def create(self) -> None:
-        # With little log retained, a new member has to start from a snapshot.
+    def create(self, *settings: str) -> None:
         self.run(
             "init",
             "--nodes",
@@ -44,8 +43,7 @@ class Cluster:
             self.port,
             "--transport",
             "unicast",
-            "--set",
-            "retention.size_bytes=16MiB",
+            *(f"--set={setting}" for setting in settings),
         )
         for node in range(3):
             self.start(node)
@@ -202,7 +200,8 @@ def measure(cluster: Cluster, first: int, size: int, empty_bytes: int) -> dict[s
 
 def benchmark(cluster: Cluster, sizes: list[int]) -> int:
     """Returns the number of elections."""
-    cluster.create()
+    # With little log retained, a new member has to start from a snapshot.
+    cluster.create("retention.size_bytes=16MiB")
     cluster.open_accounts([0])
     term, empty_bytes, columns = cluster.term(), cluster.memory(MEASURED), []
     for first, size in pairwise([1, *sizes]):

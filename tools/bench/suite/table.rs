@@ -115,7 +115,7 @@ fn fixed_rate(saved: &Saved) -> Option<String> {
         figure.map_or_else(|| "unknown (too few samples)".to_owned(), |us| rounded(us) + " µs")
     };
     Some(format!(
-        "At a fixed {} commands a second in memory, the p50 is {}, the p99 is {}, and the p99.9 is {}.",
+        "In a new cluster's first seconds, at a fixed {} commands a second in memory, the p50 is {}, the p99 is {}, and the p99.9 is {}.",
         rounded(figures["settings"]["rate_per_second"].as_f64()?),
         at("p50"),
         at("p99"),
