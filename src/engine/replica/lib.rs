@@ -89,7 +89,7 @@
 //! |---|---|
 //! | `promised` | acknowledged position; in `control`, the durable current term |
 //! | `cut` | truncation |
-//! | `CatchUpMachine`, `from_lane` | the TCP catch-up transport; in `FLAG_LANE`, a client's channel |
+//! | lane, as in `from_lane` | catch-up over TCP; in `FLAG_LANE`, a client's channel |
 //! | `LogTransfer` | log transfer: a follower's catch-up, or a log sync before a campaign |
 //! | `HandOver` | leadership transfer |
 //! | `controls` | replicated cluster settings |

@@ -12,6 +12,14 @@
 //!   (§5.3, §7), any node can be the source. The peers that are heard take turns, followers first.
 //!   The node then returns to the leader's stream.
 //!
+//! A follower that is far behind takes these steps:
+//!
+//! 1. Its core learns that the leader's memory lacks its next entry, and leaves the stream (`replica/follower`).
+//! 2. `sources` chooses a peer, `protocol` answers for that peer, and `pace` limits the rate.
+//! 3. The core appends each piece (`replica/follower/transfer.rs`), and returns to the stream at the end.
+//! 4. If the peers have deleted that part of the log, `snapshot` fetches a snapshot instead.
+//! 5. The node then restarts, installs it (`journal/snapshot/incoming.rs`), and copies the log after it.
+//!
 //! # Invariants
 //!
 //! * At most one transfer runs at a time. Answers for another transfer number are ignored.

@@ -44,8 +44,8 @@ impl Initiator {
 
 impl Sessions {
     /// Returns whether a dialled counterparty may have orders that the cluster has lost, as after a
-    /// take-over or a restore. `fix cancel` and `fix kill` report a failure meanwhile, but orders are
-    /// still sent. It is false below feature level 8.
+    /// take-over or a restore. `fix cancel` and `fix kill` report a failure meanwhile, unless the venue
+    /// accepts a cancel of all orders. Orders are still sent. It is false below feature level 8.
     #[must_use]
     pub fn is_unreconciled(&self, party: IdentityName) -> bool {
         self.initiator.is_unreconciled(party)

@@ -131,12 +131,6 @@ impl Initiator {
         self.register.note_loss(name, &on_their_way, now);
     }
 
-    /// Whether the operation with this revision still waits for the venue.
-    pub(in crate::fix::session) fn is_unfinished(&self, name: IdentityName, revision: u64) -> bool {
-        self.line(name).is_some_and(|line| line.kill.revision == revision)
-            && self.lacks_evidence(name)
-    }
-
     pub(in crate::fix::session) fn open_cancels(&self, name: IdentityName) -> Option<OpenCancels> {
         let kill = self.kill(name)?;
         let ids = self.register.awaited_ids(name).chain(self.awaited_cancels(name));

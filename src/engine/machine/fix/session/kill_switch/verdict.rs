@@ -1,7 +1,13 @@
 //! Decides whether an operator's `fix cancel` or `fix kill` has succeeded, from feature level 8.
 //!
-//! The service's count of open orders outranks what `kill` reads from the venue's answers. Neither knows
-//! of the orders in lost entries.
+//! The command has succeeded once the service has sent its cancels, and all of these hold:
+//!
+//! * No order is open. The service's count decides if it has one, and otherwise the `register`.
+//! * The service need not repeat its cancels.
+//! * The service has sent no message of an undeclared type, which might have been meant as a cancel.
+//! * No lost log entry may have had an order, or the venue has accepted a cancel of all orders since.
+//!
+//! Until then [`Initiator::is_unfinished`] is true, and the session's row in `operate` reports no success.
 
 use core::time::Duration;
 
@@ -62,6 +68,12 @@ impl Verdict {
 }
 
 impl Initiator {
+    /// Whether the operation with this revision still waits for the venue.
+    pub(in crate::fix::session) fn is_unfinished(&self, name: IdentityName, revision: u64) -> bool {
+        self.line(name).is_some_and(|line| line.kill.revision == revision)
+            && self.lacks_evidence(name)
+    }
+
     pub(in crate::fix::session) fn start_verdict(&mut self, name: IdentityName, now: Timestamp) {
         let is_doubted = self.is_unreconciled(name);
         let verdict = Verdict { is_counting: true, is_doubted, ..Verdict::new(now) };
