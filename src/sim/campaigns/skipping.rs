@@ -207,7 +207,9 @@ impl Skipping {
             let answer = controller.resolve(Resolution { entry, skip }, Who::default());
             world.trace.line(world.now, || format!("node {leader}: skip = {skip}: {answer:?}"));
             if answer.is_err_and(|why| !why.may_pass()) {
+                // A designated primary that continues alone takes its whole log for committed.
                 if !self.had_provisional
+                    && !world.plan.solo
                     && !world.machines.iter().any(|it| it.is_fixed || it.may_have_forgotten())
                 {
                     return violation(format!("every node panics, but the answer is {answer:?}"));
