@@ -146,7 +146,10 @@ impl World {
         let is_active = |node: &usize| self.plan.observers[*node] == is_second_active(sites);
         let votes = |list: &MemberList, node: usize| list.votes(NodeId(node as u16));
         let members = || after.members().map(|member| usize::from(member.node().0));
-        let active = || members().filter(is_active);
+        // A host that has replaced a lost one gets no vote until the operator promotes it.
+        let is_meant_to_vote =
+            |node: &usize| sites.electorate(sites.active()).any(|it| usize::from(it.0) == *node);
+        let active = || members().filter(is_active).filter(is_meant_to_vote);
         let has_majority =
             2 * active().filter(|node| votes(after, *node)).count() > active().count();
         let is_wrong = |node: &usize| match (votes(&before, *node), votes(after, *node)) {

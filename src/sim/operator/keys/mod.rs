@@ -278,7 +278,7 @@ fn client_ports(world: &World) -> impl Iterator<Item = &SharedPort> {
     world.clients.iter().map(|it| &it.port).chain(world.readers.iter().map(|it| &it.port))
 }
 
-/// Checks the key file of `leader` after a new host has got the id of one that is lost with the keys.
+/// Checks the key files after a new host has got the id of one that is lost with the keys.
 pub(super) fn check_holder_is_named(
     world: &mut World,
     leader: usize,
@@ -287,9 +287,10 @@ pub(super) fn check_holder_is_named(
     let controller = &world.process(leader).controller;
     // Below the level at which key files keep track of them, nothing is promised.
     let Some(removed) = tracked_removals(controller) else { return Ok(()) };
-    let custody = world.key_file(leader).custody();
-    if world.plan.uses(Feature::KeyRotation) && !custody.holders(removed).contains(lost) {
-        return broken(format!("node {leader} forgets that node {} has the keys", lost.0));
+    // The leader that added the host has the record, and the operator's commands ask every member.
+    let is_named = |node| world.key_file(node).custody().holders(removed).contains(lost);
+    if world.plan.uses(Feature::KeyRotation) && !(0..world.plan.nodes).any(is_named) {
+        return broken(format!("the members forget that node {} has the keys", lost.0));
     }
     Ok(())
 }
