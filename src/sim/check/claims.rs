@@ -31,12 +31,17 @@ fn role(list: &MemberList, node: NodeId) -> Option<MemberRole> {
     list.find(node).and_then(ListedMember::role)
 }
 
+fn will_vote(list: &MemberList, node: NodeId) -> bool {
+    list.sites().is_some_and(|sites| sites.is_standby(node) && sites.is_eligible(node))
+}
+
 fn has_effect(list: &MemberList, change: MembershipChange) -> bool {
     match change {
         MembershipChange::Add { member, .. } => {
             role(list, member.node()) == Some(MemberRole::Observer)
         }
-        MembershipChange::Promote { node, .. } => list.votes(node),
+        // A member of a standby site gets its vote when that site becomes active.
+        MembershipChange::Promote { node, .. } => list.votes(node) || will_vote(list, node),
         MembershipChange::Demote(node) => role(list, node) == Some(MemberRole::Observer),
         MembershipChange::Remove(node) => role(list, node) == Some(MemberRole::Removed),
         MembershipChange::Rank { node, priority } => {
