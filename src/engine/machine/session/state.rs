@@ -57,6 +57,7 @@ use quorate_base::frame::lineage::{Stamp, UncertainTail};
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::{ListImage, MemberList};
 use quorate_base::frame::payload::{SessionClose, SessionOpen, TermStart};
+#[cfg(feature = "typed")]
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::{ApplyStop, VersionRange};
@@ -353,6 +354,7 @@ impl<S: Service> State<S> {
         let is_due = self.schema.is_empty() || self.version == self.service.version();
         self.schema.build().filter(|_| is_due).map(BuildSchema::json)
     }
+
     /// Has the effect of the entries with which a leader records its schema, but uses no entry.
     #[cfg(feature = "typed")]
     #[doc(hidden)]

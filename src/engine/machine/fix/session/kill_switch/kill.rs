@@ -33,7 +33,7 @@ pub(in crate::fix::session) struct Kill {
     /// Cancels may be lost, or orders may be unknown so far, so the service must cancel once more.
     pub(in crate::fix::session) must_repeat: bool,
     /// The session's revision after the last of those commands.
-    revision: u64,
+    pub(super) revision: u64,
     /// The cancels for which the operator waits, and the refused ones among them. From feature level 10,
     /// only [`Initiator::kill`] fills them in.
     pub(in crate::fix::session) open: u64,
