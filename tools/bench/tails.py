@@ -54,7 +54,7 @@ def row(rate: int, when: str, runs: list[Json]) -> Json:
 
 def measure(args: argparse.Namespace, rate: int) -> list[Json]:
     with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
-        cluster = Cluster(args.quorate, Path(folder), f"{folder}/hot", args.base_port)
+        cluster = Cluster(args.quorate, Path(folder), folder, args.base_port)
         try:
             time.sleep(SETTLE_S)
             cluster.create(*SETTINGS)

@@ -32,7 +32,10 @@ impl Example {
             cargo.args(cfg!(feature = "fix").then_some("--features=fix"));
             cargo.args(cfg!(feature = "sim").then_some("--features=sim"));
             cargo.args(cfg!(feature = "tracing").then_some("--features=tracing"));
-            let output = cargo.arg("--target-dir").arg(profile.parent().unwrap()).output().unwrap();
+            // A cross-build has one more folder, which is named after its target.
+            let levels = if std::env::var_os("CARGO_BUILD_TARGET").is_some() { 2 } else { 1 };
+            let target = profile.ancestors().nth(levels).unwrap();
+            let output = cargo.arg("--target-dir").arg(target).output().unwrap();
             assert!(output.status.success(), "{}", err(&output));
         });
         profile.join("examples").join(self.0)
