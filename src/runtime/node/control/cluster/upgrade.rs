@@ -36,7 +36,8 @@ const ENABLES_AT_LEVEL_8: &str = "session names that outlast their credential, a
     deadlines of commands, notices of overload, a larger event queue, superseded snapshots for \
     `trace`, evidence for the FIX kill switch, and recorded reloads and reports of edges";
 const ENABLES_AT_LEVEL_9: &str = "the corrected rules of dialled FIX sessions";
-const ENABLES_AT_LEVEL_10: &str = "a FIX kill switch that needs a proof for each order";
+const ENABLES_AT_LEVEL_10: &str =
+    "a FIX kill switch that needs a proof for each order, and a faster MAC for datagrams";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =

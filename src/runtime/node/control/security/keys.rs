@@ -118,7 +118,7 @@ impl KeyHandler {
             Some(path) => {
                 let keys = read_keys(path, &KeyKind::ALL).map_err(NodeError::Keys)?;
                 let first = first_number(&settings.node.data_dir);
-                let action = "reserving datagram counters";
+                let action = "reserving datagram counters in the data directory";
                 let first = first.map_err(|error| NodeError::Host { action, error })?;
                 (Some(keys), first)
             }
