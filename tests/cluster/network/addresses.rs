@@ -93,9 +93,10 @@ fn node_with_a_new_disk_joins_from_a_snapshot_with_old_addresses() {
         let mut group = lab.start(&[SMALL, &short_log].concat());
         assert!(group.run(0, "member", &["priority", "0", "5"]).status.success());
         let mut caller = group.client("load");
-        group.load(&mut caller, 600, 2000);
-        group.settle();
-        group.take_snapshots();
+        for _ in 0..2 {
+            group.load(&mut caller, 300, 2000);
+            group.take_snapshots();
+        }
         (0..3).for_each(|node| group.wait_for_event(node, "Q-1150"));
         group.stop_all();
 

@@ -199,9 +199,10 @@ fn assert_new_disk_joins_after_a_move(old: &'static str, new: &'static str) {
         commit(&mut group, 1, 100);
         change(&group, &["priority", "0", "5"]);
         let mut caller = group.client("load");
-        group.load(&mut caller, 600, 2000);
-        group.settle();
-        group.take_snapshots();
+        for _ in 0..2 {
+            group.load(&mut caller, 300, 2000);
+            group.take_snapshots();
+        }
         (0..3).for_each(|node| group.wait_for_event(node, "Q-1150"));
         group.stop_all();
 
