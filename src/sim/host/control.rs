@@ -275,11 +275,11 @@ impl World {
                     lost.lend().keeps(node, position);
                 }
             }
-            CoreToControl::Event(CoreEvent::BadFrame { position }) => {
-                // A peer whose file has rotted sends the same bad frame in each catch-up.
-                if self.faults.corruption.since.iter().all(Option::is_none) {
-                    self.checks.bad_frame_reported(node, position)?;
-                }
+            // A peer whose file has rotted sends the same bad frame in each catch-up.
+            CoreToControl::Event(CoreEvent::BadFrame { position })
+                if self.faults.corruption.since.iter().all(Option::is_none) =>
+            {
+                self.checks.bad_frame_reported(node, position)?;
             }
             CoreToControl::Event(CoreEvent::DiskFailed) => {
                 self.coverage.hit("disk-failed", 1);
