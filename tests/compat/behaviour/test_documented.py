@@ -47,9 +47,9 @@ def test_expired_name_behaves_as_in_the_release_that_the_cluster_ran(tmp_path, f
     def sessions():
         return json.loads(run(tmp_path, "status", "--json"))["words"]["sessions"]
 
-    def require_expiry():
-        if sessions() > restored:
-            raise RuntimeError("the session is still open")
+    def require_sessions(count):
+        if (found := sessions()) != count:
+            raise RuntimeError(f"{found} sessions are open, and not {count}")
 
     with upgraded_cluster(tmp_path, fixture) as config:
         # The sessions of the backup have long timeouts, and outlast the test.
@@ -57,8 +57,10 @@ def test_expired_name_behaves_as_in_the_release_that_the_cluster_ran(tmp_path, f
         client, _ = quorate.Client.open_session(config, "gateway")
         with pytest.raises(ZeroDivisionError), client:
             client.execute(b"first journal")
+            # The status is a few milliseconds old, so a count from before the opening would look like the expiry.
+            eventually(lambda: require_sessions(restored + 1))
             raise ZeroDivisionError
-        eventually(require_expiry)
+        eventually(lambda: require_sessions(restored))
         client, takeover = quorate.Client.open_session(config, "gateway")
         client.close()
         assert takeover.last_applied == last_applied
