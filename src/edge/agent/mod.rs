@@ -10,7 +10,6 @@ mod ledger;
 mod log;
 pub(crate) mod records;
 mod state;
-pub(crate) mod tasks;
 
 use std::collections::HashSet;
 use std::fs;
@@ -33,7 +32,6 @@ use self::log::LogFetcher;
 pub use self::log::LogKeeping;
 use self::records::EdgeRecords;
 use self::state::{read_state, write_state};
-use self::tasks::{Dispatch, EdgeTasks};
 use super::net::connection::EdgeConnection;
 use super::net::connector::{Attempt, Handshake};
 use super::net::panels::PanelPort;
@@ -51,8 +49,8 @@ use quorate_base::link::Wake;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_handoff::{
-    Agent, AgentOutput, EdgeCode, EdgeFrame, EdgeHello, End, Ledger, ModuleCounts, Reload, Request,
-    Response, SILENCE_NS, Task, TaskReport, Token, next_life,
+    Agent, AgentOutput, Dispatch, EdgeCode, EdgeFrame, EdgeHello, EdgeTasks, End, Ledger,
+    ModuleCounts, Reload, Request, Response, SILENCE_NS, Task, TaskReport, Token, next_life,
 };
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_io::disk::files::Held;
@@ -565,7 +563,9 @@ impl EdgeAgent<'_> {
             (_, None) => Err("the edge does not own the location"),
         };
         match (self.tasks.take(asker, request, charge), &self.supervisor) {
-            (Dispatch::Order(order), Some(supervisor)) => supervisor.order(order),
+            (Dispatch::Order(number), Some(supervisor)) => {
+                supervisor.order(SupervisorCommand::task(0, number, &request.body));
+            }
             (Dispatch::Say(answer), _) => self.answer(now, Some(answer)),
             (Dispatch::Void, _) => self.lost(now, &ErrorKind::InvalidData.into()),
             (Dispatch::Wait | Dispatch::Order(_), _) => {}
@@ -650,6 +650,7 @@ impl EdgeAgent<'_> {
                     self.link = Some((attempt.node, attempt.line));
                     self.agent.connected(now);
                     self.calls.connected(leadership);
+                    self.tasks.connected();
                     self.records.connected();
                     self.code.connected();
                     self.counts.connected();

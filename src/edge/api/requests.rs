@@ -16,14 +16,14 @@ use super::views::{
     to_json, view,
 };
 use crate::net::secret::random_id;
-use crate::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
+use crate::supervisor::{FILE_BYTES_MAX, is_file_name};
 use quorate_admin::client::decode;
 use quorate_admin::protocol::response::TaskResult;
 use quorate_admin::protocol::views::read_or_default;
 use quorate_admin::protocol::{Refusal, Request, Route};
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::locations::STAGES;
-use quorate_handoff::{Act, Ownership, TASK_TEXT_BYTES_MAX, TaskEnd, TaskReport};
+use quorate_handoff::{Act, CANCELLED, Ownership, TASK_TEXT_BYTES_MAX, TaskEnd, TaskReport};
 
 /// The interval between checks for the result of a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

@@ -5,18 +5,18 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::state::{LocationHandler, Tasks, TrackedTask};
+use super::state::{Caller, LocationHandler, Tasks, TrackedTask};
 use crate::api::requests::ClientEnd;
 use crate::net::listener::ListenerCommand;
 use crate::supervisor::TASKS_MAX;
 use crate::supervisor::response;
-use crate::supervisor::{CANCELLED, DesiredState, SupervisorCommand};
+use crate::supervisor::{DesiredState, SupervisorCommand};
 use quorate_admin::protocol::response::TaskResult;
 use quorate_admin::protocol::{self, Answer, Refusal};
 use quorate_base::frame::locations::{RecordId, RecordKind, is_id};
 use quorate_base::types::Nanos;
 use quorate_handoff::{
-    Act, End, Instance, LinkId, Ownership, Response, Served, Task, TaskEnd, TaskReport,
+    Act, CANCELLED, End, Instance, LinkId, Ownership, Response, Served, Task, TaskEnd, TaskReport,
     is_task_text,
 };
 
@@ -66,6 +66,11 @@ impl Tasks {
         self.links.insert(link, location);
         if self.served.get(&location).is_none_or(|(of, _)| *of != life) {
             self.served.insert(location, (life, Served::new(leadership)));
+            // Every process counts its calls from 1, so this one would take an earlier one's answers for its own.
+            let is_other =
+                |caller: &Caller| !matches!(caller, Caller::Edge(of, _) if *of == location);
+            self.callers.retain(|_, caller| is_other(caller));
+            self.called.retain(|(caller, _)| is_other(caller));
         }
         self.calls.entry(location).or_default().0.connected(life);
     }
@@ -344,5 +349,36 @@ impl LocationHandler {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answer_to_a_call_goes_only_to_the_edge_process_that_has_made_it() {
+        let restarted = RecordId::new("restarted").unwrap();
+        let reconnected = RecordId::new("reconnected").unwrap();
+        let mut tasks = Tasks::default();
+        for (number, location) in [(1, restarted), (2, reconnected)] {
+            tasks.connected(LinkId(number), location, 7, 3);
+            let until = Nanos(Nanos::SECOND);
+            let task = TrackedTask { end: None, until, here: None, target: location, kept_ns: 0 };
+            tasks.asked.insert(number, task);
+            tasks.callers.insert(number, Caller::Edge(location, 1));
+            tasks.called.push((Caller::Edge(location, 2), End::NotSent));
+            tasks.broken(LinkId(number));
+        }
+        tasks.connected(LinkId(3), restarted, 8, 3);
+        tasks.connected(LinkId(4), reconnected, 7, 3);
+        for number in [1, 2] {
+            tasks.done_here(Nanos(0), number, Some(TaskEnd::Done(String::new())));
+        }
+        let answered: Vec<_> = tasks.called.iter().map(|(caller, _)| *caller).collect();
+        let [Caller::Edge(first, 2), Caller::Edge(second, 1)] = answered[..] else {
+            panic!("{answered:?}")
+        };
+        assert_eq!([first, second], [reconnected; 2]);
     }
 }

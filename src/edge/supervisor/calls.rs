@@ -30,12 +30,19 @@ pub(super) struct OpenCalls {
     open: HashMap<u64, (Caller, Nanos)>,
 }
 
+impl OpenCalls {
+    /// The numbers follow the clock, because the answer to a call of an earlier supervisor process may still come.
+    fn next_number(&mut self, now: Nanos) -> u64 {
+        self.last = (self.last + 1).max(now.0 / Nanos::MICROSECOND);
+        self.last
+    }
+}
+
 impl Supervisor {
     /// Starts the new calls, and ends those that have timed out.
     pub(super) fn take_calls(&mut self, now: Nanos) {
         for (caller, call) in std::mem::take(&mut self.common.calls) {
-            self.calls.last += 1;
-            let number = self.calls.last;
+            let number = self.calls.next_number(now);
             let call = call.and_then(|call| call.read());
             let within = call.as_ref().map_or(0, |call| u64::from(call.within_ms));
             let (answer, grace_ns) = match &call {
@@ -92,5 +99,21 @@ impl LocationState {
             Process::Runs(running, _) if running.pid == group => Some(&mut **running),
             _ => None,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restarted_process_repeats_no_number_of_a_call() {
+        let mut numbers = Vec::new();
+        for second in [5, 6] {
+            let mut calls = OpenCalls::default();
+            numbers
+                .extend((0..CALLS_MAX).map(|_| calls.next_number(Nanos(second * Nanos::SECOND))));
+        }
+        assert!(numbers.is_sorted_by(|earlier, later| earlier < later));
     }
 }

@@ -15,9 +15,6 @@ use quorate_base::text::escape;
 use quorate_handoff::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
 use quorate_handoff::{CallId, Checkout, Commit, End, ModuleStart, Response, TaskReport, Token};
 
-/// The error for a task that was cancelled before a module received it.
-pub(crate) const CANCELLED: &str = "cancelled before a module received it";
-
 /// Ends a text that did not fit into a frame.
 const CUT_MARK: &str = " [cut at 2,048 bytes]";
 

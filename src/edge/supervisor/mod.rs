@@ -39,8 +39,8 @@ pub use self::drivers::{DriverPaths, check_drivers};
 pub use self::embedded::{LocationModule, ModuleContext, OwnModules};
 pub(crate) use self::files::{FILE_BYTES_MAX, is_file_name};
 pub(crate) use self::message::{
-    Answer, CANCELLED, CallRequest, DesiredState, LastStart, SupervisorCommand, SupervisorEvent,
-    called, response, want,
+    Answer, CallRequest, DesiredState, LastStart, SupervisorCommand, SupervisorEvent, called,
+    response, want,
 };
 pub use self::process::{SupervisorOptions, run_crew};
 pub(crate) use self::repository::withdraw_edits;

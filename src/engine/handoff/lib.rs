@@ -28,6 +28,7 @@ mod cluster_locations;
 mod cluster_side;
 mod code;
 mod copier;
+mod edge_tasks;
 mod guard;
 mod guard_wire;
 mod journal;
@@ -66,6 +67,8 @@ pub use cluster_locations::{
 pub use cluster_side::{ClusterInput, ClusterOutput, ClusterRecord, ClusterRules, ClusterSide};
 pub use code::{EdgeCode, ModuleStart, Reload};
 pub use copier::Copier;
+#[doc(hidden)]
+pub use edge_tasks::{CANCELLED, Dispatch, EdgeTasks};
 pub use guard::{Admission, Guard, Refusal};
 pub use guard_wire::{
     AnswerFrame, GuardAnswer, GuardQuestion, QuestionFrame, answer_text, question_text,

@@ -126,13 +126,15 @@ impl GroupEnd {
             _ if self.struck => {}
             0 | 1 => {
                 self.struck = true;
-                let (life, down_ns) = (world.machines[node].life, 100 * Nanos::MILLISECOND);
+                let life = world.machines[node].life;
+                let down_ns = 100 * Nanos::MILLISECOND;
                 world.schedule(soon, Event::Die { node, life, down_ns });
             }
             2 => {
                 // Either shorter or longer than the leader waits for a missing node.
                 let out_ns = [Nanos::SECOND / 2, 12 * Nanos::SECOND][node % 2];
-                (self.struck, self.heals_at) = (true, Some(world.now.plus(out_ns)));
+                self.struck = true;
+                self.heals_at = Some(world.now.plus(out_ns));
                 let (fault, aimed, other) = (Fault::Isolate, false, node);
                 world.cut(&Strike { fault, aimed, node, other, sides: 0, lasts_ns: 0 }, true);
             }

@@ -9,11 +9,12 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::module::{LocationModule, Make, ModuleContext};
-use crate::supervisor::message::{Answer, CANCELLED, SupervisorEvent};
+use crate::supervisor::message::{Answer, SupervisorEvent};
 use crate::supervisor::requests::UPDATE_NS;
 use crate::supervisor::states::StateCell;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
+use quorate_handoff::CANCELLED;
 use quorate_handoff::{Act, CALLS_MAX};
 
 /// Sends events and results to the supervisor's parent, from any thread.

@@ -128,6 +128,23 @@ mod tests {
     }
 
     #[test]
+    fn release_0_1_4_reads_a_long_uptime_only_from_a_serving_leader_that_has_outvoted_members() {
+        const CENTURY_NS: u64 = 100 * 366 * 24 * 3600 * 1_000_000_000;
+        let log = Holding { generation: NEW, entry: Sequence(7), end: Position(640) };
+        for (activity, outvoted, is_senior) in [
+            (Activity::Serving, Nodes(6), true),
+            (Activity::Serving, Nodes(0), false),
+            (Activity::Idle, Nodes(6), false),
+            (Activity::Idle, Nodes(0), false),
+        ] {
+            let record = Some(Record { outvoted, ..Record::default() });
+            let (_, mut wire) = encoded(LEAD);
+            HistoryNotice { leader: NodeId(1), log, activity, record }.write(&LEAD, &mut wire);
+            assert_eq!(wire.instance.get() > CENTURY_NS, is_senior, "{activity:?} {outvoted:?}");
+        }
+    }
+
+    #[test]
     fn leader_of_an_older_release_stops_what_it_has_replaced() {
         let listener = Listener {
             node: NodeId(0),

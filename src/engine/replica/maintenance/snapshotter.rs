@@ -5,6 +5,9 @@
 //! writes the state. Between snapshots the second instance is reset to its initial state.
 //! The core's service is never touched.
 //!
+//! The log is copied from its files into a buffer. Its hot segments have been recycled by then, and mapping the files
+//! costs more CPU time than the copy.
+//!
 //! # Invariants
 //!
 //! * A snapshot covers only entries that are committed, and synced on this node.

@@ -1,10 +1,14 @@
 //! Connections between edges and cluster nodes. Each direction of a path can fail separately.
+//!
+//! # Invariants
+//!
+//! * `edge_wire`: the receiver parses each frame as it was sent, and waits for the rest of a partial one.
 
 use std::collections::VecDeque;
 
 use super::world::{EdgeWorld, Event};
 use quorate_base::types::Nanos;
-use quorate_handoff::{HandoffMessage, LinkId};
+use quorate_handoff::{EdgeFrame, HandoffMessage, LinkId};
 
 /// The retransmission delay of a lost packet, ns.
 const RESENT_NS: u64 = 200 * Nanos::MILLISECOND;
@@ -52,8 +56,22 @@ impl EdgeWorld {
         id
     }
 
+    /// Encodes a frame, and parses it as a receiver does that gets it in two pieces.
+    pub(super) fn check_wire(&mut self, frame: &EdgeFrame) {
+        let mut bytes = Vec::new();
+        frame.append(&mut bytes);
+        let first_piece = &bytes[..self.now.0 as usize % bytes.len()];
+        let parsed = [first_piece, &bytes].map(EdgeFrame::read);
+        if parsed != [Ok(None), Ok(Some((frame.clone(), bytes.len())))] {
+            self.broken("edge_wire", format!("{frame:?} is parsed as {parsed:?}"));
+        }
+    }
+
     /// Queues an item on a connection, and schedules its arrival.
     pub(super) fn send(&mut self, id: LinkId, way: Direction, item: Item) {
+        if let Item::Word(word) = item {
+            self.check_wire(&EdgeFrame::Word(word));
+        }
         let Some(link) = self.links.get_mut(&id) else { return };
         link.in_flight[way as usize].push_back(item);
         let at = self.now.plus(self.random.below(20 * Nanos::MILLISECOND));

@@ -11,7 +11,7 @@
 //! * Once both sides are connected and agree, only the owner acts.
 //! * Each location has one active owner within `HEALED_NS` of the end of the faults.
 //!
-//! `absence.rs`, `checks.rs`, `modules.rs`, `releases.rs` and `tasks.rs` have the full list.
+//! `absence.rs`, `checks.rs`, `links.rs`, `modules.rs`, `releases.rs` and `tasks.rs` have the full list.
 
 mod absence;
 mod aimed;

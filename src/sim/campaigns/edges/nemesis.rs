@@ -43,6 +43,8 @@ pub const EDGE_STATES: &[&str] = &[
     "module-edited",
     "module-killed",
     "task-answered",
+    "task-cancelled",
+    "task-outlived-its-leader",
 ];
 
 /// A fault or operator action. The first `usize` is the index of the location.

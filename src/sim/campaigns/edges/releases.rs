@@ -17,7 +17,7 @@ use super::world::{EdgeWorld, Event};
 use quorate_base::frame::locations::{Body, LocationRecord, Record, RecordId, RecordKind};
 use quorate_base::types::Nanos;
 use quorate_handoff::{
-    Checkout, CheckoutState, Commit, EdgeCode, EdgeReport, LinkId, ModuleStart, Side,
+    Checkout, CheckoutState, Commit, EdgeCode, EdgeFrame, EdgeReport, LinkId, ModuleStart, Side,
 };
 
 /// The interval between two steps of the operators, the checkouts and the modules.
@@ -119,6 +119,14 @@ impl EdgeWorld {
     }
 
     fn post(&mut self, link: LinkId, way: Direction, message: Message) {
+        match &message {
+            Message::Invite => self.check_wire(&EdgeFrame::Invite),
+            Message::Location(record) => self.check_wire(&EdgeFrame::Record(record.clone())),
+            Message::Report(report) => {
+                self.check_wire(&EdgeFrame::Report(Box::new(report.clone())))
+            }
+            Message::Reload => {}
+        }
         self.send(link, way, Item::Code(self.releases.messages.len()));
         self.releases.messages.push(message);
     }

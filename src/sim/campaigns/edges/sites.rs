@@ -9,7 +9,7 @@ use crate::host::clock::Clock;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
 use quorate_handoff::{
-    Agent, AgentOutput, Claim, Epoch, Guard, LinkId, SILENCE_NS, SiteRecord, Token,
+    Agent, AgentOutput, Claim, EdgeTasks, Epoch, Guard, LinkId, SILENCE_NS, SiteRecord, Token,
 };
 
 /// A location.
@@ -64,6 +64,7 @@ pub(super) struct Gate {
 pub(super) struct Edge {
     pub(super) life: u64,
     pub(super) agent: Agent,
+    pub(super) tasks: EdgeTasks,
     pub(super) link: Option<LinkId>,
     attempt: u64,
     pub(super) modules: Modules,
@@ -124,6 +125,7 @@ impl EdgeWorld {
         place.edge = Some(Edge {
             life,
             agent,
+            tasks: EdgeTasks::new(life),
             link: None,
             attempt: 0,
             modules: Modules::default(),
@@ -226,13 +228,14 @@ impl EdgeWorld {
                 edge.link = Some(id);
                 edge.attempt += 1;
                 edge.agent.connected(local);
+                edge.tasks.connected();
             }
             // The edge has abandoned that attempt.
             Item::Welcome(_) => self.close(id, Direction::ToEdge, true),
             Item::Word(word) if edge.link == Some(id) => edge.agent.hear(local, word),
             Item::Code(index) if edge.link == Some(id) => self.edge_receives_code(site, index),
             Item::Task(index) if edge.link == Some(id) => {
-                self.edge_receives_task(site, life, id, index);
+                self.edge_receives_task(site, index);
             }
             Item::End if edge.link == Some(id) => {
                 edge.link = None;

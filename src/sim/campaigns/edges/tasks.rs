@@ -1,45 +1,74 @@
-//! In the runs with supervised modules, an operator gives the edges tasks through the leader.
+//! In the runs with supervised modules, an operator gives the edges tasks of all kinds through the leader, and
+//! cancels some.
 //!
 //! # Invariants
 //!
-//! * `task_once`: an edge executes a task at most once, and never one that ends as not sent.
+//! * `task_once`: an edge executes a task at most once, and never one that ends as not sent or not taken.
+//! * `task_target`: the Git repository gets the tasks that name a location, and the modules get the others.
 //! * `task_result`: an answer is that of its own task. After the faults, every new task gets one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::links::{Direction, Item};
 use super::world::{EdgeWorld, Event, HEALED_NS};
+use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
-use quorate_handoff::{CallId, Calls, End, Instance, LinkId, Request, Response, Served, Serving};
+use quorate_handoff::{
+    Act, CANCELLED, CallId, Calls, Dispatch, EdgeFrame, End, Instance, LinkId, Ownership, Response,
+    Task, TaskEnd, TaskReport,
+};
 
 /// The interval between two steps of the operator and the edges, ns.
 const STEP_NS: u64 = 200 * Nanos::MILLISECOND;
 /// The time that the operator gives a task, ns.
 const TIMEOUT_NS: u64 = 8 * Nanos::SECOND;
 
-/// A task's body and its result are both its number.
-#[derive(Clone)]
-enum Message {
-    /// From this leadership.
-    Request(Instance, Request<u64>),
-    Response(Response<u64>),
+/// What the operator names in a command.
+#[derive(Clone, Copy)]
+enum Names {
+    Location,
+    Module,
+    Method,
+}
+
+/// The operator's commands.
+const COMMANDS: [(Act, Names); 11] = [
+    (Act::Commit, Names::Location),
+    (Act::Pull, Names::Location),
+    (Act::Reset, Names::Location),
+    (Act::Status, Names::Module),
+    (Act::Output, Names::Module),
+    (Act::Part, Names::Module),
+    (Act::Reload, Names::Module),
+    (Act::Update, Names::Module),
+    (Act::Expire, Names::Module),
+    (Act::Exec, Names::Method),
+    (Act::Call, Names::Method),
+];
+
+/// A task that has not ended for the operator. Its text is unique in the run.
+struct Asked {
+    task: Task,
+    must_be_answered: bool,
 }
 
 /// The tasks of one leadership for one location.
 #[derive(Default)]
 struct Caller {
-    calls: Calls<u64>,
+    calls: Calls<Task>,
     link: Option<LinkId>,
-    /// The number of each open task, and whether it must be answered.
-    open: BTreeMap<CallId, (u64, bool)>,
+    open: BTreeMap<CallId, Asked>,
 }
 
-/// What one process of an edge has got from one leadership.
-struct Callee {
+/// A task that an edge has given to its supervisor.
+struct Running {
     life: Instance,
     leadership: Instance,
-    served: Served<u64>,
-    running: Vec<(CallId, u64)>,
+    /// The edge's number for it.
+    number: u64,
+    task: Task,
+    charge: Ownership,
+    is_cancelled: bool,
 }
 
 #[derive(Default)]
@@ -48,12 +77,18 @@ pub(super) struct Tasks {
     term: u32,
     /// By location.
     callers: BTreeMap<usize, Caller>,
-    callees: BTreeMap<usize, Callee>,
-    /// Every message so far. A connection carries its index.
-    messages: Vec<Message>,
+    running: BTreeMap<usize, Vec<Running>>,
+    /// Every frame so far. A connection carries its index.
+    frames: Vec<EdgeFrame>,
     count: u64,
-    executed: BTreeSet<u64>,
-    not_sent: BTreeSet<u64>,
+    /// By text: the tasks that a supervisor has got, each with its result once it has one.
+    executed: BTreeMap<String, Option<TaskReport>>,
+    /// The texts of the tasks whose outcome the operator knows, so that they must not start any more.
+    settled: BTreeSet<String>,
+}
+
+fn id(text: &str) -> RecordId {
+    RecordId::new(text).expect("a short one")
 }
 
 impl EdgeWorld {
@@ -67,9 +102,14 @@ impl EdgeWorld {
         self.schedule(self.now.plus(STEP_NS), Event::Tasks);
     }
 
-    fn post_task(&mut self, link: LinkId, way: Direction, message: Message) {
-        self.send(link, way, Item::Task(self.tasks.messages.len()));
-        self.tasks.messages.push(message);
+    fn post_task(&mut self, link: LinkId, way: Direction, frame: EdgeFrame) {
+        self.check_wire(&frame);
+        self.send(link, way, Item::Task(self.tasks.frames.len()));
+        self.tasks.frames.push(frame);
+    }
+
+    fn caller(&mut self, site: usize) -> &mut Caller {
+        self.tasks.callers.entry(site).or_default()
     }
 
     fn step_caller(&mut self, site: usize) {
@@ -78,53 +118,80 @@ impl EdgeWorld {
         }
         let link = self.nodes[self.leader].masters.link(site).filter(|_| self.opened);
         let life = link.and_then(|id| self.links.get(&id)).map(|link| link.life);
-        let healed_at = Nanos(self.plan.faults_s * Nanos::SECOND).plus(HEALED_NS);
-        // A task may outlast the pause between two phases.
-        let is_healed = self.now >= healed_at && !self.plan.has_releases();
-        let caller = self.tasks.callers.entry(site).or_default();
+        let caller = self.caller(site);
         if core::mem::replace(&mut caller.link, link) != link {
             caller.calls.broken();
             if let Some(life) = life {
                 caller.calls.connected(life);
             }
         }
-        if self.random.below(8) == 0 {
-            self.tasks.count += 1;
-            let id = caller.calls.ask(self.tasks.count, self.now.plus(TIMEOUT_NS));
-            caller.open.extend(id.zip(Some((self.tasks.count, is_healed))));
+        match self.random.below(32) {
+            0..4 => self.ask_task(site),
+            4 => self.cancel_task(site),
+            _ => {}
         }
-        let requests: Vec<_> = core::iter::from_fn(|| caller.calls.send()).collect();
-        let is_due = self.now >= caller.calls.deadline();
-        let expired = is_due.then(|| caller.calls.expired(self.now)).flatten();
-        for request in requests {
+        while let Some(request) = self.caller(site).calls.send() {
             let link = link.expect("requests are sent only while connected");
-            self.post_task(link, Direction::ToEdge, Message::Request(self.term.into(), request));
+            let frame = EdgeFrame::Task(self.term.into(), Box::new(request));
+            self.post_task(link, Direction::ToEdge, frame);
         }
-        if let Some((id, end)) = expired {
+        let now = self.now;
+        let calls = &mut self.caller(site).calls;
+        if now >= calls.deadline()
+            && let Some((id, end)) = calls.expired(now)
+        {
             self.end_task(site, id, &end);
         }
     }
 
-    fn end_task(&mut self, site: usize, id: CallId, end: &End<u64>) {
-        let caller = self.tasks.callers.get_mut(&site).expect("it has asked");
-        let (number, must_be_answered) = caller.open.remove(&id).expect("a task ends once");
-        let was_executed = self.tasks.executed.contains(&number);
-        let is_right = match end {
-            End::Answered(result) => *result == number && was_executed,
-            End::NotSent => {
-                self.tasks.not_sent.insert(number);
-                !must_be_answered && !was_executed
+    fn ask_task(&mut self, site: usize) {
+        let (act, names) = COMMANDS[self.random.below(COMMANDS.len() as u64) as usize];
+        let target =
+            if matches!(names, Names::Location) { self.sites[site].id } else { id("lamp") };
+        let method = if matches!(names, Names::Method) { id("dim") } else { RecordId::default() };
+        self.tasks.count += 1;
+        let task = Task { act, target, method, text: self.tasks.count.to_string() };
+        let healed_at = Nanos(self.plan.faults_s * Nanos::SECOND).plus(HEALED_NS);
+        // A task may outlast the pause between two phases.
+        let must_be_answered = self.now >= healed_at && !self.plan.has_releases();
+        let until = self.now.plus(TIMEOUT_NS);
+        let caller = self.caller(site);
+        if let Some(id) = caller.calls.ask(task.clone(), until) {
+            caller.open.insert(id, Asked { task, must_be_answered });
+        }
+    }
+
+    fn cancel_task(&mut self, site: usize) {
+        let caller = self.caller(site);
+        let Some((&id, asked)) = caller.open.last_key_value() else { return };
+        let recall = Task { act: Act::Cancel, method: RecordId::default(), ..asked.task.clone() };
+        if let Some(end) = caller.calls.cancel(id, recall) {
+            self.end_task(site, id, &end);
+        }
+    }
+
+    fn end_task(&mut self, site: usize, id: CallId, end: &End<TaskReport>) {
+        let Asked { task, must_be_answered } =
+            self.caller(site).open.remove(&id).expect("a task ends once");
+        let is_right = match (end, self.tasks.executed.get(&task.text)) {
+            (End::Unknown, _) => !must_be_answered,
+            (End::NotSent, executed) => !must_be_answered && executed.is_none(),
+            (End::Answered(report), Some(result)) => result.as_ref() == Some(report),
+            (End::Answered(report), None) => {
+                matches!(report, TaskReport { end: TaskEnd::Untaken(_), charge: None })
             }
-            End::Unknown => !must_be_answered,
         };
         self.coverage.hit("task-answered", matches!(end, End::Answered(_)).into());
         if !is_right {
-            self.broken("task_result", format!("task {number} ends as {end:?}"));
+            self.broken("task_result", format!("{task:?} ends as {end:?}"));
+        }
+        if *end != End::Unknown {
+            self.tasks.settled.insert(task.text);
         }
     }
 
     pub(super) fn node_receives_task(&mut self, link: LinkId, index: usize) {
-        let Message::Response(response) = self.tasks.messages[index].clone() else { return };
+        let EdgeFrame::Answer(response) = self.tasks.frames[index].clone() else { return };
         let mut callers = self.tasks.callers.iter_mut();
         let Some((&site, caller)) = callers.find(|(_, it)| it.link == Some(link)) else { return };
         if let Some((id, end)) = caller.calls.answered(response) {
@@ -132,54 +199,69 @@ impl EdgeWorld {
         }
     }
 
-    pub(super) fn edge_receives_task(
-        &mut self,
-        site: usize,
-        life: u64,
-        link: LinkId,
-        index: usize,
-    ) {
-        let Message::Request(leadership, request) = self.tasks.messages[index].clone() else {
-            return;
+    pub(super) fn edge_receives_task(&mut self, site: usize, index: usize) {
+        let EdgeFrame::Task(leadership, request) = self.tasks.frames[index].clone() else { return };
+        let local = self.sites[site].clock.local(self.now);
+        let edge = self.sites[site].edge.as_mut().expect("it has received the frame");
+        let life = edge.life;
+        let age_ms = edge.agent.silent_ns(local) / Nanos::MILLISECOND;
+        let charge = edge.modules.token.map(|token| Ownership { token, age_ms });
+        let number = match edge.tasks.take(leadership, &request, charge.ok_or("not the owner")) {
+            Dispatch::Order(number) => number,
+            Dispatch::Say(response) => return self.answer_task(site, response),
+            Dispatch::Wait | Dispatch::Void => return,
         };
-        let new = || Callee { life, leadership, served: Served::new(life), running: Vec::new() };
-        let callee = self.tasks.callees.entry(site).or_insert_with(new);
-        if (callee.life, callee.leadership) != (life, leadership) {
-            *callee = new();
+        let task = request.body;
+        let running = self.tasks.running.entry(site).or_default();
+        if task.act == Act::Cancel {
+            let cancelled = running.iter_mut().find(|it| it.life == life && it.number == number);
+            match cancelled.filter(|it| it.task.text == task.text) {
+                Some(cancelled) => cancelled.is_cancelled = true,
+                None => self.broken("task_target", format!("{task:?} cancels another task")),
+            }
+            return;
         }
-        match callee.served.take(&request) {
-            Serving::Do => {
-                let number = request.body;
-                callee.running.push((request.id, number));
-                if !self.tasks.executed.insert(number) || self.tasks.not_sent.contains(&number) {
-                    self.broken("task_once", format!("edge {site} must not execute task {number}"));
-                }
-            }
-            Serving::Say(response) => {
-                self.post_task(link, Direction::ToGroup, Message::Response(response));
-            }
-            Serving::Wait | Serving::Void => {}
+        let is_new = self.tasks.executed.insert(task.text.clone(), None).is_none()
+            && !self.tasks.settled.contains(&task.text);
+        let Some(charge) = charge.filter(|_| is_new) else {
+            return self.broken("task_once", format!("edge {site} must not execute {task:?}"));
+        };
+        running.push(Running { life, leadership, number, task, charge, is_cancelled: false });
+    }
+
+    fn answer_task(&mut self, site: usize, response: Response<TaskReport>) {
+        if let Some(link) = self.sites[site].edge.as_ref().and_then(|edge| edge.link) {
+            self.post_task(link, Direction::ToGroup, EdgeFrame::Answer(response));
         }
     }
 
-    /// Ends one of the edge's tasks. During the faults, a module may end without an answer.
+    /// Ends one of the edge's tasks. During the faults, a module may take long, or end without an answer.
     fn finish_task(&mut self, site: usize) {
-        let Some(edge) = &self.sites[site].edge else { return };
-        let Some(callee) = self.tasks.callees.get_mut(&site).filter(|it| it.life == edge.life)
-        else {
-            return;
-        };
-        let fate = if self.calm { 1 } else { self.random.below(10) };
-        if callee.running.is_empty() || fate > 2 {
+        let fate = if self.calm { 1 } else { self.random.below(20) };
+        let location = self.sites[site].id;
+        let Some(edge) = &mut self.sites[site].edge else { return };
+        let running = self.tasks.running.entry(site).or_default();
+        running.retain(|it| it.life == edge.life);
+        if running.is_empty() || fate > 2 {
             return;
         }
-        let (id, number) = callee.running.remove(0);
-        let response =
-            if fate == 0 { Some(callee.served.lost(id)) } else { callee.served.done(id, number) };
-        // An answer for an earlier leadership would be taken for that of another task.
-        let link = edge.link.filter(|_| callee.leadership == u64::from(self.term));
-        if let Some((link, response)) = link.zip(response) {
-            self.post_task(link, Direction::ToGroup, Message::Response(response));
+        let Running { leadership, number, task, charge, is_cancelled, .. } = running.remove(0);
+        let end = match fate {
+            0 => None,
+            _ if is_cancelled => Some(TaskEnd::Untaken(CANCELLED.into())),
+            1 => Some(TaskEnd::Done(task.text.clone())),
+            _ => Some(TaskEnd::Failed(task.text.clone())),
+        };
+        let response = edge.tasks.done(number, end.clone());
+        if task.act.is_of_location() != (task.target == location) {
+            self.broken("task_target", format!("{task:?} goes to the wrong part of edge {site}"));
+        }
+        self.coverage.hit("task-cancelled", is_cancelled.into());
+        self.coverage.hit("task-outlived-its-leader", (leadership != u64::from(self.term)).into());
+        let result = end.map(|end| TaskReport { end, charge: Some(charge) });
+        self.tasks.executed.insert(task.text, result);
+        if let Some(response) = response {
+            self.answer_task(site, response);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Locations, systems and modules in the replicated state: what entries of the log made of them, the same on every node.
+//! The locations, systems and modules of the replicated state.
 //!
-//! The table has all of its memory from the start. A record keeps its place as long as it is there, and a new one takes the first
-//! that is free, so that whoever is told of each change by place has the same table.
+//! The table allocates all of its memory at the start. A record keeps its slot until it is removed, and a new one takes the first
+//! free slot. A copy that receives each change with its slot therefore stays identical.
 //!
 //! This file stores and finds the records. `changes` decides what an entry does to them, and `image` saves them.
 
