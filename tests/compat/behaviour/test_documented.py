@@ -57,7 +57,7 @@ def test_expired_name_behaves_as_in_the_release_that_the_cluster_ran(tmp_path, f
         client, _ = quorate.Client.open_session(config, "gateway")
         with pytest.raises(ZeroDivisionError), client:
             client.execute(b"first journal")
-            # The status is a few milliseconds old, so a count from before the opening would look like the expiry.
+            # The status can be 0.1 s old, so a count from before the opening would look like the expiry.
             eventually(lambda: require_sessions(restored + 1))
             raise ZeroDivisionError
         eventually(lambda: require_sessions(restored))
