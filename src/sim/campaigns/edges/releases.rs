@@ -123,7 +123,7 @@ impl EdgeWorld {
             Message::Invite => self.check_wire(&EdgeFrame::Invite),
             Message::Location(record) => self.check_wire(&EdgeFrame::Record(record.clone())),
             Message::Report(report) => {
-                self.check_wire(&EdgeFrame::Report(Box::new(report.clone())))
+                self.check_wire(&EdgeFrame::Report(Box::new(report.clone())));
             }
             Message::Reload => {}
         }
