@@ -688,7 +688,9 @@ def test_forced_recovery_shows_as_a_gap_a_lost_session_and_a_cut(tmp_path):
         account = early.account(9)
         kept = int(early.put(2, transfer(account, account, 1)).headers["Quorate-Sequence"])
         eventually(lambda: json.loads(cluster.run("status", "--json", node=survivor))["sequence"] >= kept)
-        cluster.kill(survivor)
+        # A killed node may not have stored that the first message is committed, and would place the cut before it.
+        cluster.processes[survivor].terminate()
+        assert cluster.processes[survivor].wait(PATIENCE_S) == 0
         late = Session(early.caller)
         with following(early.caller, "/streams/paid?start=2") as stream:
             assert early.put(3, transfer(account, account, 2)).status == 200
