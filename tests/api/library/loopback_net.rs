@@ -502,8 +502,9 @@ fn an_idle_node_with_heartbeats_takes_under_two_per_cent_of_a_core() {
     for thread in threads {
         let share = thread.join().unwrap();
         println!("{:.2} % of a core", share * 100.0);
-        // Code that is not optimised spends more on each wake-up.
-        let limit = if env!("QUORATE_OPT_LEVEL") == "0" { 0.04 } else { 0.02 };
+        // Code that is not optimised spends more on each wake-up, and twice that with cold caches. A
+        // thread that took heartbeats for traffic would stay awake for at least a fifth of the time.
+        let limit = if env!("QUORATE_OPT_LEVEL") == "0" { 0.1 } else { 0.02 };
         assert!(share < limit, "{:.2} % of a core", share * 100.0);
     }
 }
