@@ -83,6 +83,15 @@ mod tests {
     }
 
     #[test]
+    fn only_a_generation_that_skips_a_counter_overwrites() {
+        let first = forced(1, 0);
+        let second = forced(2, 3);
+        let known = ancestry(&[first, second, forced(4, 0)]);
+        let others = [first, second, forced(3, 5), forced(5, 0)];
+        assert_eq!(others.map(|other| known.overwrites(other)), [false, true, true, false]);
+    }
+
+    #[test]
     fn restore_replaces_nothing_but_keeps_earlier_decisions() {
         let (first, second) = (forced(1, 0), forced(2, 3));
         for drawn in [0, 1, 1 << 16, u32::MAX] {

@@ -439,6 +439,22 @@ mod tests {
     }
 
     #[test]
+    fn every_change_shows_in_the_state_hash() {
+        let mut table = Identities::default();
+        let mut hashes = std::collections::BTreeSet::from([table.state_hash()]);
+        apply(&mut table, "alice", 1, NEW);
+        assert!(hashes.insert(table.state_hash()));
+        table.open(SessionId(1), name("alice"), 1);
+        assert!(hashes.insert(table.state_hash()));
+        // Each of these has the same sequence, so only its effect tells them apart.
+        for action in [Action::Grant(None), Action::Grant(Some(name("bob"))), Action::Revoke] {
+            let mut changed = table.clone();
+            apply(&mut changed, "alice", 1, action);
+            assert!(hashes.insert(changed.state_hash()), "{action:?}");
+        }
+    }
+
+    #[test]
     fn change_for_another_credential_has_no_effect() {
         let mut table = Identities::default();
         apply(&mut table, "alice", 1, NEW);

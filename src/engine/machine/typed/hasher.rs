@@ -230,3 +230,22 @@ compounds! {
     SerializeStruct { serialize_field(&str); skip_field }
     SerializeStructVariant { serialize_field(&str); skip_field }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::hash;
+
+    #[test]
+    fn every_bit_of_every_integer_type_shows_in_the_hash() {
+        macro_rules! check {
+            ($($type:ty)*) => {$(
+                let single_bits = (0..<$type>::BITS).map(|bit| <$type>::from(true) << bit);
+                let hashes: BTreeSet<u64> = single_bits.chain([0]).map(|it| hash(&it)).collect();
+                assert_eq!(hashes.len(), <$type>::BITS as usize + 1, stringify!($type));
+            )*};
+        }
+        check!(u8 u16 u32 u64 u128 i8 i16 i32 i64 i128);
+    }
+}

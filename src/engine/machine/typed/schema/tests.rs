@@ -264,6 +264,7 @@ fn decoding_by_the_schema_gives_the_json_of_the_type() {
     let decoded = schema.decode(&schema.command, &bytes).unwrap();
     assert_eq!(decoded.to_string(), serde_json::to_string(&value).unwrap());
     assert!((0..bytes.len()).all(|end| schema.decode(&schema.command, &bytes[..end]).is_err()));
+    assert!(schema.decode(&schema.command, &[&bytes[..], &[0]].concat()).is_err());
     for index in 0..bytes.len() {
         bytes[index] ^= 0x81;
         let is_valid = matches!(postcard::take_from_bytes::<All>(&bytes), Ok((_, [])));
