@@ -69,16 +69,20 @@ class Broker:
     def admin(self) -> AdminClient:
         return AdminClient(self.config())
 
-    def consumer(self, topic: str, isolation: str = "read_committed") -> Consumer:
+    def consumer(self, topic: str) -> Consumer:
         """Starts at the oldest record."""
-        config = {"group.id": "test", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 50}
-        consumer = Consumer({**self.config(), **config, "isolation.level": isolation, "auto.offset.reset": "earliest"})
+        consumer = self._unassigned_consumer("read_committed")
         consumer.assign([TopicPartition(topic, 0, 0)])
         return consumer
 
+    def _unassigned_consumer(self, isolation: str) -> Consumer:
+        config = {"group.id": "test", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 50}
+        return Consumer({**self.config(), **config, "isolation.level": isolation, "auto.offset.reset": "earliest"})
+
     def records(self, topic: str) -> Iterator[Message]:
         """The committed records, once every transaction that has begun has ended."""
-        with contextlib.closing(self.consumer(topic, "read_uncommitted")) as consumer:
+        # This one must not fetch: librdkafka can deadlock if it is closed just as it learns that its offset has expired.
+        with contextlib.closing(self._unassigned_consumer("read_uncommitted")) as consumer:
             end = consumer.get_watermark_offsets(TopicPartition(topic, 0), PATIENCE_S)[1]
         with contextlib.closing(self.consumer(topic)) as consumer:
             while (record := consumer.poll(PATIENCE_S)) is not None:
