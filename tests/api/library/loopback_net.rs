@@ -502,7 +502,7 @@ fn an_idle_node_with_heartbeats_takes_under_two_per_cent_of_a_core() {
     for thread in threads {
         let share = thread.join().unwrap();
         println!("{:.2} % of a core", share * 100.0);
-        // Code that is not optimised spends more on each wake-up, and twice that with cold caches. A
+        // Code that is not optimised spends more on each wake-up, and twice that on a busy host. A
         // thread that took heartbeats for traffic would stay awake for at least a fifth of the time.
         let limit = if env!("QUORATE_OPT_LEVEL") == "0" { 0.1 } else { 0.02 };
         assert!(share < limit, "{:.2} % of a core", share * 100.0);
