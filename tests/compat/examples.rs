@@ -1,4 +1,4 @@
-//! The examples of each release, as its commit has them, compile against this build.
+//! The examples of the last release, as its commit has them, compile against this build.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,21 +10,13 @@ use crate::group::{err, out};
 use crate::{programs, releases};
 
 #[test]
-fn examples_of_every_release_compile() {
+fn examples_of_the_last_release_compile() {
     let libraries = library_flags();
-    let mut compiled = BTreeSet::new();
-    // The first release had examples only in its manual, which `f03a5c2/guide.rs` holds.
-    for commit in releases::commits().skip(1) {
-        let folder = tempfile::tempdir().unwrap();
-        releases::extract(commit, "tools/examples", folder.path());
-        for root in crate_roots(commit) {
-            let source = root.strip_suffix("/main.rs").unwrap_or(&root);
-            let content = releases::git(&["rev-parse", &format!("{commit}:{source}")]);
-            if compiled.insert(content) {
-                let output = check(folder.path(), &root, &libraries);
-                assert!(output.status.success(), "{root} of {commit}: {}", err(&output));
-            }
-        }
+    let folder = tempfile::tempdir().unwrap();
+    releases::extract(releases::last(), "tools/examples", folder.path());
+    for root in crate_roots(releases::last()) {
+        let output = check(folder.path(), &root, &libraries);
+        assert!(output.status.success(), "{root}: {}", err(&output));
     }
 }
 

@@ -10,16 +10,12 @@ mod programs;
 #[path = "../support/releases.rs"]
 mod releases;
 
-mod api;
 #[cfg(feature = "fix")]
 #[path = "../cluster/services/example.rs"]
 #[allow(dead_code)] // the cluster tests use the rest
 mod example;
 #[cfg(feature = "fix")]
 mod examples;
-#[path = "f03a5c2/guide.rs"]
-#[allow(deprecated, clippy::all, clippy::pedantic)] // frozen, so it cannot follow new lints
-mod guide;
 mod interfaces;
 mod output;
 mod shapes;

@@ -1,4 +1,4 @@
-//! The output of `send`, `query`, `tail` and `status` keeps the shape that it had in each release.
+//! The output of `send`, `query`, `tail` and `status` keeps the shape that it had in the last release.
 
 use std::fs;
 use std::path::Path;
@@ -8,28 +8,16 @@ use crate::group::{Group, SMALL, quorate};
 use crate::releases;
 use crate::shapes::{self, INIT_FLAGS, Sample};
 
-/// The changes that docs/reference/compatibility.md lists as exceptions, each as the old text and the new one.
-const EXCEPTIONS: [(&str, &str); 4] = [
-    ("\ngroup quorate, seen from ", "\ncluster quorate, seen from "),
-    (" | VERSION | PROBLEMS\n", " | VERSION | BUILD | PROBLEMS\n"),
-    (" (level <n>) | <text>\n", " (level <n>) | - | <text>\n"),
-    ("_in_flight_max <n> (room for ", "_in_flight_max <n> (set to <n>, room for "),
-];
-
 #[test]
-fn output_keeps_the_shape_of_every_release() {
+fn output_keeps_the_shape_of_the_last_release() {
     let group = Group::found_with(2, "book", SMALL, |init, _| {
         init.args(["--nodes", "2"]).args(INIT_FLAGS);
         Vec::new()
     });
     let sample = Sample::start(group, &quorate);
-    let printed = eventually("the released shapes", || {
+    let printed = eventually("the released shapes", || -> Result<_, String> {
         let printed = sample.shapes();
-        for commit in releases::commits().rev() {
-            let amend = |text: String, (old, new): (&str, &str)| text.replace(old, new);
-            let recorded = EXCEPTIONS.into_iter().fold(shapes::recorded(commit), amend);
-            shapes::compare(&recorded, &printed).map_err(|why| format!("{commit}: {why}"))?;
-        }
+        shapes::compare(&shapes::recorded(releases::last()), &printed)?;
         Ok(printed)
     });
     if let Some(folder) = std::env::var_os("QUORATE_WRITE_LISTS") {

@@ -9,9 +9,14 @@ pub(crate) fn commits() -> impl DoubleEndedIterator<Item = &'static str> {
     include_str!("../compat/releases.txt").lines().filter(|line| !line.starts_with('#'))
 }
 
+/// The commit of the last release.
+pub(crate) fn last() -> &'static str {
+    commits().next_back().unwrap()
+}
+
 /// The release whose tutorials are followed: the last one, unless `QUORATE_RELEASE` names another.
 pub(crate) fn followed() -> String {
-    std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| commits().next_back().unwrap().to_owned())
+    std::env::var("QUORATE_RELEASE").unwrap_or_else(|_| last().to_owned())
 }
 
 /// Whether `corrections.txt` gives a reason why this test of a release fails.
