@@ -122,7 +122,7 @@ pub use quorate_machine::service;
 #[doc(inline)]
 pub use quorate_machine::{state, typed};
 
-// Internals. They stay public because released programs and the tools import them.
+// Internals. They are public because the tools and the tests import them.
 #[cfg(feature = "io")]
 #[doc(hidden)]
 pub use quorate_io as io;
@@ -148,9 +148,10 @@ pub use api::{admin, config, environment, events, locations, log, messages};
 pub use cli::{custom::Program, main};
 #[doc(no_inline)]
 pub use client::Outcome;
+// The example `exchange` of 0.1.8 imports it from here.
 #[cfg(feature = "io")]
 #[doc(hidden)]
-pub use client::raw::{ConnectOptions, UdpClient};
+pub use client::raw::UdpClient;
 #[cfg(feature = "io")]
 #[doc(inline)]
 pub use quorate_io::process::host_process::allow_process_tuning;
@@ -166,10 +167,6 @@ pub use service::{
 };
 #[doc(no_inline)]
 pub use types::{Nanos, Sequence, SessionId, Timestamp};
-
-#[cfg(feature = "io")]
-#[doc(hidden)]
-pub use self::UdpClient as HostClient;
 
 #[cfg(feature = "main")]
 inventory::submit! {

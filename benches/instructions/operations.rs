@@ -8,7 +8,7 @@ use quorate::journal::hot::HotLog;
 use quorate::journal::segment::reader::{SliceBytes, Walker};
 use quorate::limits::{DATAGRAM_HEADER_BYTES, FRAME_HEADER_BYTES, SEGMENT_BYTES_DEFAULT};
 use quorate::link::DurabilityLevel;
-use quorate::replica::quorum::{LeaderSide, Progress, commit_position};
+use quorate::replica::leader::quorum::{LeaderSide, Progress, commit_position};
 use quorate::service::{Sequencer, Service};
 use quorate::session::{Outcome, State, StateLimits};
 use quorate::stream::auth::authenticator::Authenticator;

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use quorate_sdk::config::{ConfigBuilder, KEYS, read_members, settings_toml};
+use quorate_sdk::config::{ConfigBuilder, KEYS, MemberList, read_member_list, settings_toml};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(text) = core::str::from_utf8(bytes) else { return };
@@ -25,7 +25,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
     // Building a CSV parser takes longer than all the rest, so TOML is not tried as a list.
     if !text.contains('=')
-        && let Ok(members) = read_members(path, text)
+        && let Ok(MemberList { members, .. }) = read_member_list(path, text, |_, _| {})
     {
         assert!(!members.is_empty() && members.iter().all(|member| member.port < u16::MAX));
     }

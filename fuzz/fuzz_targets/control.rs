@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use libfuzzer_sys::fuzz_target;
 use quorate::control::admission::GroupConstants;
-use quorate::control::changes::Changes;
+use quorate::control::membership::changes::Changes;
 use quorate::control::cluster::feature_level::FeatureLevels;
 use quorate::control::cluster::limits::Limits;
 use quorate::control::cluster::skips::Skips;

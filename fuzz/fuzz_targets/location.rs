@@ -21,9 +21,9 @@ fuzz_target!(|bytes: &[u8]| {
     if let Ok(record) = Record::read(bytes) {
         assert_eq!(record.payload(), bytes);
         assert!(record_json(&record).is_object());
-        let for_older_edges = record.with_reload_id(0);
-        assert_eq!(Record::read(for_older_edges.payload()), Ok(for_older_edges));
-        assert_eq!(for_older_edges.with_reload_id(record.reload_id()), record);
+        let plain = record.with_reload_id(0);
+        assert_eq!(Record::read(plain.payload()), Ok(plain));
+        assert_eq!(plain.with_reload_id(record.reload_id()), record);
     }
     // Entries, each behind its length.
     let (mut table, mut told) = (Locations::default(), Locations::default());

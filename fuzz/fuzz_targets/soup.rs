@@ -63,6 +63,7 @@ fn follow(bytes: &[u8]) {
 fn follow_all(bytes: &[u8]) {
     let mut follower = Follower::new(StreamName::ALL, Start::At(7), &[NodeId(0)], 0);
     let mut input = Vec::new();
+    Packet::Debug(format!("fingerprint value={:048}", 0).as_bytes()).append(&mut input);
     Packet::Debug(b"accepted generation=1.00000000 last=9").append(&mut input);
     Packet::Accepted { session: b"*", next: 7 }.append(&mut input);
     input.extend_from_slice(bytes);

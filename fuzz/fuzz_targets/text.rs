@@ -8,9 +8,9 @@ use std::path::Path;
 use libfuzzer_sys::fuzz_target;
 use quorate::service::built_in::book::command::Command;
 use quorate::service::built_in::book::file::{OrderFile, Row};
-use quorate::text::{Lines, escape, read_to_string_lossy};
+use quorate::text::{Lines, escape, read_to_string};
 use quorate_admin::protocol::Request;
-use quorate_sdk::config::{read_members, write_members};
+use quorate_sdk::config::{read_member_list, write_members};
 
 const LINE_BYTES_MAX: usize = 512;
 
@@ -28,11 +28,8 @@ fuzz_target!(|input: &[u8]| {
     let opaque = all(Lines::opaque(data, LINE_BYTES_MAX));
     assert_eq!(opaque, all(Lines::opaque(Trickle(data), LINE_BYTES_MAX)));
     let lines = all(Lines::text(data, LINE_BYTES_MAX));
-    // UTF-16 without a mark is not detected if a line end arrives before the fourth byte.
-    if !data.iter().take(3).any(|byte| *byte == b'\n') {
-        assert_eq!(lines, all(Lines::text(Trickle(data), LINE_BYTES_MAX)));
-    }
-    let text = read_to_string_lossy(data, 4096).unwrap_or_default();
+    assert_eq!(lines, all(Lines::text(Trickle(data), LINE_BYTES_MAX)));
+    let text = read_to_string(data, 4096).unwrap_or_default();
     match kind {
         b'o' => check_orders(&lines),
         b'q' => check_queries(&lines),
@@ -74,7 +71,7 @@ fn all(mut lines: Lines<impl Read>) -> Vec<Vec<u8>> {
 
 fn check_members(text: &str) {
     let read = |text: &str| {
-        let members = read_members(Path::new("list"), text)?;
+        let members = read_member_list(Path::new("list"), text, |_, _| {})?.members;
         Ok(write_members(members.iter().map(|it| (it.host.as_str(), it.port, it.observer))))
     };
     let written: Result<_, quorate_sdk::config::ConfigErrors> = read(text);

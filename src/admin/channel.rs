@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::protocol::{Refusal, Reply, Request, Route, codec};
-use super::socket::{ask_value, ask_value_within};
+use super::socket::ask_value_within;
 use super::status::{Role, Status};
 
 /// How often to poll for an answer that another node gives.
@@ -46,12 +46,10 @@ pub trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
         }
     }
 
-    /// The text of a refusal. If the node does not lead, it says which node does, or that none does.
+    /// The text of a refusal. If the node does not lead, it says which node does.
     fn explain(&self, refusal: &Refusal) -> String {
         match refusal {
-            Refusal::NotLeader | Refusal::OnlyLeaderAuthorizes => {
-                self.name_leader(&refusal.to_string())
-            }
+            Refusal::NotLeader => self.name_leader(&refusal.to_string()),
             _ => refusal.to_string(),
         }
     }
@@ -60,10 +58,8 @@ pub trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
     fn name_leader(&self, why: &str) -> String {
         let status = self.ask(&Request::Status, Route::Direct).ok().and_then(Result::ok);
         let status = status.and_then(|status| serde_json::from_value::<Status>(status).ok());
-        match status.filter(|status| status.role != Role::Leader).map(|status| status.leader) {
-            Some(Some(leader)) => format!("{why}: node {leader} does"),
-            // A node before release 0.1.3 does not say so itself.
-            Some(None) => Refusal::NoQuorum.to_string(),
+        match status.filter(|status| status.role != Role::Leader).and_then(|status| status.leader) {
+            Some(leader) => format!("{why}: node {leader} does"),
             None => why.to_owned(),
         }
     }
@@ -78,18 +74,4 @@ impl AdminChannel for PathBuf {
     fn address(&self) -> &Path {
         self
     }
-}
-
-/// Sends a request to the leader through the node at `path`. Without certificates, a node that does not lead refuses it.
-///
-/// # Errors
-/// As with [`ask_value`].
-pub fn ask_leader(path: &Path, order: &str) -> io::Result<Value> {
-    path.to_owned().await_relay(ask_value(path, &Route::Leader.line(&order))?)
-}
-
-/// Appends the leader's id to the error `why`, if it says that the node at `path` does not lead.
-#[must_use]
-pub fn with_the_leader(path: &Path, why: &str) -> String {
-    if codec::lacks_leader(why) { path.to_owned().name_leader(why) } else { why.to_owned() }
 }

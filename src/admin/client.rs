@@ -15,11 +15,9 @@ use super::protocol::response::{Queued, Transferring};
 use super::protocol::views::{Accepted, SettingsStatus, Verbatim};
 use super::protocol::{MemberAction, MemberRequest, Refusal, Reply, Request, Route, Setting};
 use super::status::{Capacity, Snapshot, SnapshotProgress, Status, VoterStatus};
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_control::cluster::limits::LimitRefusal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The leader times out a member change itself, and its reason is worth this much extra time.
@@ -137,15 +135,11 @@ impl AdminClient<'_> {
         self.ask(&Request::Status)
     }
 
-    /// Has the node write to its log's disk, and returns whether that was synced within `timeout`. An
-    /// older release cannot be asked, and passes.
+    /// Has the node write to its log's disk, and returns whether that was synced within `timeout`.
     #[cfg(feature = "main")]
     pub fn probe_disk(self, timeout: Duration) -> Result<bool, AdminError> {
         let begin = Instant::now();
-        let Queued { request } = match self.reply(&Request::ProbeDisk, Route::Direct)? {
-            Err(Refusal::UnknownCommand(_)) => return Ok(true),
-            reply => self.accept(reply)?,
-        };
+        let Queued { request } = self.ask(&Request::ProbeDisk)?;
         while self.status()?.disk.probed < request {
             if begin.elapsed() >= timeout {
                 return Ok(false);
@@ -281,12 +275,6 @@ impl AdminClient<'_> {
                     Err(Refusal::NoQuorum | Refusal::NoAnswer(_)) if begin.elapsed() < timeout => {
                         sleep(RETRY_INTERVAL);
                         continue;
-                    }
-                    Err(Refusal::UnknownCommand(_)) => {
-                        return Err(refused(
-                            LimitRefusal::NotFinalized(Capability::RaisedLimits.level())
-                                .to_string(),
-                        ));
                     }
                     reply => self.accept::<Accepted>(reply).map(drop)?,
                 }

@@ -8,14 +8,6 @@ use super::protocol::Hex;
 use quorate_machine::service::IdentityName;
 use quorate_machine::service::fix_acceptor::{Ending, OpenCancels, Row};
 
-/// The refusal of every operation below feature level 5.
-pub const NOT_FINALIZED: &str = "operating a FIX session needs a finalized upgrade \
-                                        (feature level 5); run `quorate upgrade finalize`";
-
-/// The refusal of `fix reconciled` below feature level 8.
-pub const CANNOT_RECONCILE: &str = "`fix reconciled` needs a finalized upgrade (feature level 8); \
-                                    until then, no session is marked as unreconciled";
-
 /// A page of a node's FIX sessions, in the order of their names.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FixPage {

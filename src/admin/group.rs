@@ -21,7 +21,7 @@ pub struct GroupStatus {
     pub leader: Option<u16>,
     pub term: u64,
     pub quorum: bool,
-    /// False if the node cannot ask the others: it has no certificate, or runs an older release.
+    /// False if the node cannot ask the others, because it has no certificate.
     pub members_asked: bool,
     pub members: Vec<MemberRow>,
     pub sites: Vec<Site>,

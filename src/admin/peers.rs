@@ -10,7 +10,6 @@ use super::protocol::Request;
 use quorate_base::types::NodeId;
 use quorate_sdk::config::{MemberSettings, Settings};
 use quorate_sdk::names::{Endpoint, Names};
-use quorate_sdk::security::certificates::members::RunningMembers;
 use quorate_sdk::security::certificates::{CertificateFileError, Trust};
 
 /// How long [`resolve`] starts new waits for slow DNS lookups.
@@ -98,9 +97,4 @@ pub fn resolve(settings: &Settings, members: &mut [Peer]) {
             *address = names.locate(*node, *address);
         }
     }
-}
-
-// Only the released method `Trust::text_with_members` reads this.
-inventory::submit! {
-    RunningMembers(|settings| of_running_node(settings).map(|members| Peer::hosts(&members)))
 }

@@ -11,6 +11,7 @@ use mio::{Interest, Registry, Token};
 use serde_json::Value;
 use socket2::{Domain, SockAddr, Socket, Type};
 
+use quorate_base::types::Nanos;
 use quorate_io::disk::links;
 use quorate_io::net::eviction::{self, Candidate};
 use quorate_io::net::peer::Peer;
@@ -44,6 +45,16 @@ struct Connection {
     peer: Peer,
     request: Vec<u8>,
     answer: Vec<u8>,
+    /// Set while the first line of `request` waits for its answer.
+    waits_since: Option<Nanos>,
+}
+
+/// A complete request line. A handler that puts its answer off sets `waits_since`, and gets the line again.
+#[derive(Debug)]
+pub struct Line<'a> {
+    pub peer: &'a Peer,
+    pub text: &'a str,
+    pub waits_since: &'a mut Option<Nanos>,
 }
 
 impl AdminSocket {
@@ -86,8 +97,13 @@ impl AdminSocket {
             let interest = Interest::READABLE | Interest::WRITABLE;
             let Ok(peer) = Peer::of(&stream) else { continue };
             if registry.register(&mut stream, Token(token), interest).is_ok() {
-                let connection =
-                    Connection { stream, peer, request: Vec::new(), answer: Vec::new() };
+                let connection = Connection {
+                    stream,
+                    peer,
+                    request: Vec::new(),
+                    answer: Vec::new(),
+                    waits_since: None,
+                };
                 self.connections.insert(token, connection);
             }
         }
@@ -96,17 +112,28 @@ impl AdminSocket {
     }
 
     /// Serves a connection that has become readable or writable. `answer` is called for each complete line.
-    pub fn ready(&mut self, token: Token, mut answer: impl FnMut(&Peer, &str) -> String) {
+    pub fn ready(&mut self, token: Token, mut answer: impl FnMut(Line<'_>) -> Option<String>) {
         let Some(connection) = self.connections.get_mut(&token.0) else { return };
         if connection.exchange(&mut answer).is_err() {
             self.connections.remove(&token.0);
         }
     }
+
+    /// Whether the answer to some line was put off.
+    pub fn has_waiting(&self) -> bool {
+        self.connections.values().any(|it| it.waits_since.is_some())
+    }
+
+    /// Calls `answer` again for each line whose answer was put off.
+    pub fn retry(&mut self, mut answer: impl FnMut(Line<'_>) -> Option<String>) {
+        self.connections
+            .retain(|_, it| it.waits_since.is_none() || it.exchange(&mut answer).is_ok());
+    }
 }
 
 impl Connection {
     /// An error ends the connection; so does its orderly end, once everything is answered.
-    fn exchange(&mut self, answer: &mut impl FnMut(&Peer, &str) -> String) -> io::Result<()> {
+    fn exchange(&mut self, answer: &mut impl FnMut(Line<'_>) -> Option<String>) -> io::Result<()> {
         let mut ended = false;
         let mut buffer = [0; 1024];
         loop {
@@ -125,9 +152,13 @@ impl Connection {
             }
         }
         while let Some(end) = self.request.iter().position(|&byte| byte == b'\n') {
-            let line: Vec<u8> = self.request.drain(..=end).collect();
-            let line = String::from_utf8_lossy(&line);
-            self.answer.extend_from_slice(answer(&self.peer, line.trim()).as_bytes());
+            let text = String::from_utf8_lossy(&self.request[..end]);
+            let line =
+                Line { peer: &self.peer, text: text.trim(), waits_since: &mut self.waits_since };
+            let Some(reply) = answer(line) else { break };
+            self.waits_since = None;
+            self.request.drain(..=end);
+            self.answer.extend_from_slice(reply.as_bytes());
             self.answer.push(b'\n');
         }
         while !self.answer.is_empty() {
@@ -138,7 +169,11 @@ impl Connection {
                 Err(error) => return Err(error),
             }
         }
-        if ended { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+        if ended && self.waits_since.is_none() {
+            Err(ErrorKind::UnexpectedEof.into())
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -218,7 +253,7 @@ mod tests {
             for event in &events {
                 match event.token() {
                     Token(0) => socket.accept(poll.registry()),
-                    token => socket.ready(token, |_, _| "{}".to_owned()),
+                    token => socket.ready(token, |_| Some("{}".to_owned())),
                 }
             }
         }
@@ -226,6 +261,27 @@ mod tests {
             caller.set_nonblocking(true).unwrap();
             assert_eq!(read_answer(caller).unwrap(), "{}\n");
         }
+    }
+
+    #[test]
+    fn answer_that_was_put_off_keeps_its_place_and_reaches_a_caller_that_has_finished_writing() {
+        let folder = quorate_io::disk::test_directory::TestDirectory::new("admin-later");
+        let path = folder.path().join("admin.sock");
+        let poll = mio::Poll::new().unwrap();
+        let mut socket = AdminSocket::open(&path, false, poll.registry(), Token(0)).unwrap();
+        let mut caller = std::os::unix::net::UnixStream::connect(&path).unwrap();
+        caller.set_read_timeout(Some(ANSWER_TIMEOUT)).unwrap();
+        caller.write_all(b"first\nsecond\n").unwrap();
+        caller.shutdown(std::net::Shutdown::Write).unwrap();
+        socket.accept(poll.registry());
+        socket.ready(Token(FIRST_TOKEN), |line| {
+            *line.waits_since = Some(Nanos(7));
+            None
+        });
+        assert!(socket.has_waiting());
+        socket.retry(|line| Some(format!("{} {:?}", line.text, line.waits_since.map(|at| at.0))));
+        assert!(!socket.has_waiting());
+        assert_eq!(io::read_to_string(caller).unwrap(), "first Some(7)\nsecond None\n");
     }
 
     #[test]

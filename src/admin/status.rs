@@ -12,9 +12,6 @@ use serde_json::{Map, Value};
 pub use super::sites::Site;
 use super::upgrade::UpgradeState;
 
-#[doc(hidden)]
-pub use self::VoterStatus as Standing;
-
 /// Ends the health problem of a node whose snapshots keep failing.
 pub const SNAPSHOTS_FAILED: &str = "snapshots have failed (Q-1132)";
 

@@ -11,7 +11,6 @@ use super::client::{AdminClient, AdminError};
 use super::group::GroupStatus;
 use super::protocol::views::{Accepted, CounterStatus};
 use super::protocol::{Refusal, Request, Route};
-use quorate_base::frame::levels::Capability;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A leader may fail before it has stored a request, so the request is repeated. Each is audited.
@@ -65,10 +64,9 @@ counted! {
         pub members: Vec<MemberRelease>,
         /// One for each location. `None` if the leader could not be asked.
         pub edges: Option<Vec<EdgeRelease>>,
-        /// The number of sessions whose connected client runs an older release. Such clients keep
-        /// working after finalizing. `None` if the leader could not be asked.
+        /// Always 0, or `None` if the leader could not be asked.
         pub old_client_count: Option<u64>,
-        /// Up to 32 of those sessions.
+        /// Always empty.
         pub old_clients: Vec<OldClient>,
         /// What finalizing will enable, as text for people.
         pub enables: Vec<String>,
@@ -87,7 +85,7 @@ counted! {
         pub node: u16,
         /// Its name in the member list.
         pub name: String,
-        /// Text for people, such as `0.1.2`. `None` if the member has not been heard.
+        /// Text for people, such as `0.1.8`. `None` if the member has not been heard.
         pub release: Option<String>,
         /// The highest feature level that its release supports.
         pub feature_level: Option<u64>,
@@ -104,15 +102,15 @@ counted! {
     pub struct EdgeRelease {
         /// The location's id.
         pub location: String,
-        /// Text for people, such as `0.1.1 or 0.1.2`. `None` if the edge is not connected.
+        /// Text for people, such as `0.1.7 or later`. `None` if the edge is not connected.
         pub release: Option<String>,
-        /// The edge is connected and too old for the newest feature level.
+        /// Always false, because an edge that is too old cannot connect.
         pub older: bool,
     }
 }
 
 counted! {
-    /// A session whose client runs an older release.
+    /// A row of [`UpgradeStatus::old_clients`].
     #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
     #[serde(default)]
     #[non_exhaustive]
@@ -127,7 +125,7 @@ counted! {
 impl AdminClient<'_> {
     /// The leader's view of the upgrade, or this node's if the leader cannot give one.
     pub fn upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
-        let own = self.own_upgrade_status()?;
+        let own: UpgradeStatus = self.ask(&Request::Upgrade)?;
         let leaders: Option<UpgradeStatus> = self.try_leader(&Request::Upgrade)?;
         // A leader of an older release knows nothing of this upgrade.
         let mut status = leaders.filter(|it| it.newest_level >= own.newest_level).unwrap_or(own);
@@ -139,22 +137,11 @@ impl AdminClient<'_> {
         // A feature level does not tell the newest releases apart, but their own statuses do.
         for row in self.ask::<GroupStatus>(&Request::Group).unwrap_or_default().members {
             let member = status.members.iter_mut().find(|member| member.node == row.node);
-            if let Some(member) = member
-                .filter(|member| member.feature_level >= Some(Capability::StatedReleases.level()))
-            {
+            if let Some(member) = member {
                 member.release = row.version.or_else(|| member.release.take());
             }
         }
         Ok(status)
-    }
-
-    fn own_upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
-        let reply = self.reply(&Request::Upgrade, Route::Direct)?;
-        if let Err(Refusal::UnknownCommand(_)) = reply {
-            let text = "this node runs a release before 0.1.3; upgrade it, or ask an upgraded node";
-            return Err(AdminError::Refused(text.to_owned()));
-        }
-        self.accept(reply)
     }
 
     /// Finalizes the upgrade, and waits until this node and the leader have applied the switch. It also
@@ -162,7 +149,7 @@ impl AdminClient<'_> {
     pub fn finalize_upgrade(self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
         let begin = Instant::now();
         let (mut send_at, mut refusal, mut may_be_stored) = (begin, None, false);
-        let mut own = self.own_upgrade_status()?;
+        let mut own: UpgradeStatus = self.ask(&Request::Upgrade)?;
         self.check_releases(&own)?;
         while own.state != UpgradeState::Finalized {
             if own.state == UpgradeState::Finalizing {
@@ -173,7 +160,7 @@ impl AdminClient<'_> {
                 may_be_stored |= !matches!(refusal, Some(AdminError::Refused(_)));
             }
             sleep(POLL_INTERVAL);
-            own = self.own_upgrade_status()?;
+            own = self.ask(&Request::Upgrade)?;
             if own.state != UpgradeState::Finalized && begin.elapsed() >= timeout {
                 let why = refusal.unwrap_or_else(|| unfinished(&own, timeout));
                 return Err(in_doubt(why, may_be_stored));
@@ -219,10 +206,6 @@ impl AdminClient<'_> {
             return Ok(None);
         };
         let is_temporary = match refusal {
-            Refusal::UnknownCommand(_) => {
-                let text = "cannot finalize the upgrade: the leader runs a release before 0.1.3";
-                return Err(AdminError::Refused(text.to_owned()));
-            }
             Refusal::NoAnswer(_) => {
                 let text = format!("{refusal}; check `quorate upgrade status`");
                 return Ok(Some(AdminError::TimedOut(text)));
@@ -268,7 +251,7 @@ fn unfinished(status: &UpgradeStatus, timeout: Duration) -> AdminError {
 
 #[cfg(test)]
 mod tests {
-    use quorate_base::frame::levels::LEVEL_5;
+    use quorate_base::frame::levels::NEWEST_LEVEL;
     use std::io;
     use std::path::Path;
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -290,7 +273,7 @@ mod tests {
             Ok(if *request == Request::Upgrade {
                 json!({"state": "not_finalized"})
             } else if self.leader_accepts.swap(false, Ordering::Relaxed) {
-                json!({"feature_level": LEVEL_5})
+                json!({"feature_level": NEWEST_LEVEL})
             } else {
                 encode_refusal(&Refusal::declined("node 0 is too old"))
             })

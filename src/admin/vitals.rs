@@ -8,7 +8,7 @@ use super::status::Health;
 use crate::telemetry::liveness::{STALL_NS, core_age_ns, core_problem};
 use quorate_base::link::Shared;
 use quorate_base::types::{Nanos, Position};
-use quorate_control::disk::{DiskSample, DiskSettings, DiskState, DiskWatch};
+use quorate_control::monitor::disk::{DiskSample, DiskSettings, DiskState, DiskWatch};
 use quorate_io::clock::SystemClock;
 
 /// An idle control thread cycles every 50 ms. After this long without a cycle, probes stop waiting for it.

@@ -40,13 +40,10 @@ pub use quorate_sdk::{
     idle::IdleKind,
     security::credential::{Credential, CredentialError},
 };
-// Released programs import the low-level clients from here.
+// The example `exchange` of 0.1.8 imports it from here.
 #[cfg(feature = "client")]
 #[doc(hidden)]
-pub use raw::{
-    ConnectOptions, HostClient, HostGateway, HostReader, Read, ReadError, UdpClient, UdpGateway,
-    UdpReader,
-};
+pub use raw::UdpGateway;
 
 pub mod raw {
     //! Low-level clients, which start no thread. Most programs use one of the three in [`client`](super).
@@ -70,8 +67,4 @@ pub mod raw {
         reader::{Read, ReadError, UdpReader},
         session::{ConnectOptions, UdpClient},
     };
-
-    #[cfg(feature = "client")]
-    #[doc(hidden)]
-    pub use self::{UdpClient as HostClient, UdpGateway as HostGateway, UdpReader as HostReader};
 }

@@ -10,17 +10,12 @@ pub mod admin {
 
 /// A node's configuration.
 ///
-/// [`ConfigBuilder`](config::Layers) merges files, environment variables and single keys, and validates
+/// [`ConfigBuilder`](config::ConfigBuilder) merges files, environment variables and single keys, and validates
 /// them into [`Settings`](config::Settings). `quorate config reference` describes every key.
 pub mod config {
     pub use crate::runtime::config::{
         Bootstrap, BootstrapMember, ConfigBuilder, ConfigError, ConfigErrors, Settings,
         TransportKind, Values,
-    };
-
-    #[doc(hidden)]
-    pub use self::{
-        Bootstrap as Founding, BootstrapMember as FoundingMember, ConfigBuilder as Layers,
     };
 }
 
@@ -38,12 +33,6 @@ pub mod environment {
         InMemory, InProcess, LiveNetwork, SharedMemoryCounters, Storage, Transport,
     };
     pub use crate::stream::transport::network::{Destination, Network};
-
-    #[doc(hidden)]
-    pub use self::{
-        CatchUpNet as LaneNet, CatchUpStream as LaneStream, DiskFile as HostFile,
-        FileDisk as HostDisk, MappedHotTier as HostHotTier,
-    };
 }
 
 /// Events that a node reports, and events that a service emits.
@@ -51,9 +40,6 @@ pub mod events {
     pub use crate::link::{EventKey, EventReceiver, ServiceEvent};
     pub use crate::runtime::calls::{Call, Calls};
     pub use crate::runtime::events::{EventCode, EventInfo, NodeEvent, Severity};
-
-    #[doc(hidden)]
-    pub use self::EventReceiver as Inlet;
 }
 
 /// Edge handoff: modules that control a remote location, and clients that call them.
@@ -67,9 +53,6 @@ pub mod locations {
         LocationModule, LocationRequest, LogKeeping, ModuleContext, OwnModules, RequestEnd,
         ask_guard, run_edge,
     };
-
-    #[doc(hidden)]
-    pub use self::{ModuleContext as ModuleCharge, Ownership as Charge};
 }
 
 /// Messages between the programs on the nodes, outside the log.
@@ -84,7 +67,4 @@ pub mod log {
         Ignored, IgnoredCommands, LogReader, OpenError, ReadOptions, Repeats, Target, Tiers,
     };
     pub use crate::journal::segment::reader::{Found, ReadFailure};
-
-    #[doc(hidden)]
-    pub use self::ReadFailure as Trouble;
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use mio::Token;
 
+use super::changes::NEEDS_VERSION;
 use super::commands::Commands;
 use super::destination::{self, Connected};
 use super::link::Link;
@@ -28,8 +29,6 @@ use quorate_machine::fix::terms::{LineTerms, VenueTerms};
 /// For resolving the name, connecting and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-const NEEDS_LEVEL_6: &str = "dialling needs a finalized upgrade (feature level 6); run `quorate \
-    upgrade finalize`, and raise the service version if the new build adds one";
 
 /// How an attempt has ended.
 pub(super) enum Outcome {
@@ -142,7 +141,7 @@ impl Attempt {
             commands.push(link, request)?;
         }
         let is_outdated = !self.is_granted() && !Arc::ptr_eq(&link.roster, turn.roster);
-        // The upgrade may have been finalized while the gateway stood by.
+        // The service version may have been raised while the gateway stood by.
         let must_ask_level =
             matches!(self.step, Step::MustAsk) && self.has_stood_by && !commands.keeps_evidence();
         if is_outdated || must_ask_level || turn.is_stopping && !self.has_socket() {
@@ -157,7 +156,9 @@ impl Attempt {
                 self.has_stated_all = true;
                 return Ok(Next::Now);
             }
-            Step::MustAsk if !commands.has_delivery_rules() => return Err(NEEDS_LEVEL_6.into()),
+            Step::MustAsk if !commands.has_delivery_rules() => {
+                return Err(format!("dialling {NEEDS_VERSION}").into());
+            }
             Step::MustAsk => {
                 let request = if commands.keeps_evidence() {
                     Request::Acquire(terms()?, self.line, venue())

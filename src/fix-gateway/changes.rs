@@ -16,8 +16,8 @@ use quorate_machine::fix::throttle::Limit;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 const REMOVED: &str = "The session has been removed";
 /// The cluster refuses the new requests until it has recorded this build's schema.
-pub(super) const NEEDS_LEVEL_5: &str = "needs a finalized upgrade (feature level 5); run `quorate \
-    upgrade finalize`, and raise the service version if the new build adds one";
+pub(super) const NEEDS_VERSION: &str =
+    "needs the service version of this build; run `quorate set service-version`";
 
 /// The latest settings that a connection has taken up.
 pub(super) struct Changes {
@@ -70,7 +70,7 @@ impl Changes {
             self.roster = Arc::clone(roster);
         }
         if is_changed && !has_terms {
-            let text = format!("changing the rules of a live connection {NEEDS_LEVEL_5}");
+            let text = format!("changing the rules of a live connection {NEEDS_VERSION}");
             link.event(EventCode::FIX_CHANGE_DEFERRED, text);
         }
         let is_old = self.party.has_hours() && self.renewed_at.elapsed() >= RENEWAL_INTERVAL;

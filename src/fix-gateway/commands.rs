@@ -9,7 +9,6 @@ use super::turn::{Next, Turn};
 use super::uplink::Uplink;
 use super::{Result, TICK_NS};
 use quorate_admin::telemetry::event_sink::EventCode;
-use quorate_base::frame::levels::Capability;
 use quorate_base::types::{Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, SessionEvent, SessionKey};
 use quorate_machine::fix::input::{Input, Received, Request, is_session_message};
@@ -24,7 +23,7 @@ use quorate_machine::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
 
 /// Enough for an ordinary order.
 const COMMAND_BYTES: usize = 512;
-/// The pause between two questions whether the upgrade has been finalized.
+/// The pause between two questions whether the cluster takes the newest requests.
 const UPGRADE_POLL_NS: u64 = Nanos::SECOND;
 
 struct Command {
@@ -33,7 +32,34 @@ struct Command {
     application: Option<Received>,
 }
 
-/// The search for the highest feature level whose requests the cluster takes.
+/// The session rules, oldest first. Each adds requests, which the cluster takes only once its recorded
+/// schema has them. So an upgraded service keeps earlier rules until its new version is in force.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rules {
+    Basic,
+    Terms,
+    Delivery,
+    Queue,
+    Evidence,
+}
+
+impl Rules {
+    /// The newest rules that matter for this kind of session.
+    fn newest(link: &Link) -> Self {
+        if link.party.is_dialled() { Self::Evidence } else { Self::Delivery }
+    }
+
+    const fn previous(self) -> Self {
+        match self {
+            Self::Basic | Self::Terms => Self::Basic,
+            Self::Delivery => Self::Terms,
+            Self::Queue => Self::Delivery,
+            Self::Evidence => Self::Queue,
+        }
+    }
+}
+
+/// The search for the newest [`Rules`] whose requests the cluster takes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Admission {
     AskAt(Nanos),
@@ -47,9 +73,9 @@ pub(super) struct Commands {
     key: Option<SessionKey>,
     session: Option<SessionId>,
     admission: Admission,
-    /// The level that is being asked for, or the one that was found.
-    level: u64,
-    /// A dialled connection may outlive the upgrade, so below feature level 8 it keeps asking for level 9.
+    /// The rules that are being asked for, or those that were found.
+    rules: Rules,
+    /// A dialled connection may outlive the upgrade, so under earlier rules it keeps asking for the newest.
     upgrade: Admission,
     /// The unanswered commands. The channel has taken the first `submitted` of them.
     queue: VecDeque<Command>,
@@ -71,7 +97,7 @@ impl Commands {
             key: None,
             session: None,
             admission: Admission::AskAt(Nanos(0)),
-            level: newest_level(link),
+            rules: Rules::newest(link),
             upgrade: Admission::Known,
             queue: VecDeque::new(),
             submitted: 0,
@@ -111,7 +137,7 @@ impl Commands {
         self.session
     }
 
-    /// Whether the session is open, and the cluster's feature level is known.
+    /// Whether the session is open, and its rules are known.
     pub(super) fn is_ready(&self) -> bool {
         self.admission == Admission::Known
     }
@@ -121,21 +147,20 @@ impl Commands {
         if self.is_ready() { &mut self.upgrade } else { &mut self.admission }
     }
 
-    /// Whether the cluster takes the requests of feature level 5.
     pub(super) fn has_terms(&self) -> bool {
-        Capability::FixTerms.is_enabled_at(self.level)
+        self.rules >= Rules::Terms
     }
 
     pub(super) fn keeps_evidence(&self) -> bool {
-        Capability::DialledEvidence.is_enabled_at(self.level)
+        self.rules >= Rules::Evidence
     }
 
     pub(super) fn has_queue(&self) -> bool {
-        Capability::DialledQueue.is_enabled_at(self.level)
+        self.rules >= Rules::Queue
     }
 
     pub(super) fn has_delivery_rules(&self) -> bool {
-        Capability::FixDelivery.is_enabled_at(self.level)
+        self.rules >= Rules::Delivery
     }
 
     /// When the cluster last answered a command.
@@ -206,7 +231,7 @@ impl Commands {
         }
         let Some(key) = self.key else { return Ok(()) };
         let (host, timeout) = (&mut turn.uplink.host, link.timeout());
-        // A query leaves the log alone, so it cannot stop a node of an earlier release.
+        // A query leaves the log alone, so it cannot stop a node of an earlier build.
         if matches!(*self.search(), Admission::AskAt(at) if at <= turn.now)
             && self.session.is_some()
         {
@@ -283,7 +308,7 @@ impl Commands {
         if self.is_ready() {
             self.upgrade = Admission::AskAt(now.plus(UPGRADE_POLL_NS));
             if answer.outcome == Outcome::Applied && answer.reply == LEVEL_9_ANSWER {
-                self.level = newest_level(link);
+                self.rules = Rules::newest(link);
                 self.upgrade = Admission::Known;
             }
             return;
@@ -306,11 +331,12 @@ impl Commands {
                 return;
             }
         };
-        self.level -= u64::from(!is_admitted);
+        if !is_admitted {
+            self.rules = self.rules.previous();
+        }
         let is_known = is_admitted || !self.has_terms();
-        if is_known && self.level < newest_level(link) {
-            let text = "the session follows an earlier release's rules until the upgrade is \
-                        finalized, and the service version is raised";
+        if is_known && self.rules < Rules::newest(link) {
+            let text = "the session follows an earlier release's rules until the service version is raised";
             link.event(EventCode::FIX_EARLIER_RULES, text);
             if link.party.is_dialled() {
                 self.upgrade = Admission::AskAt(now.plus(UPGRADE_POLL_NS));
@@ -334,15 +360,6 @@ impl Commands {
         if let Some(key) = self.key.take() {
             uplink.host.gateway.abandon(key);
         }
-    }
-}
-
-/// The last feature level that has changed the rules for this kind of session.
-fn newest_level(link: &Link) -> u64 {
-    if link.party.is_dialled() {
-        Capability::DialledEvidence.level()
-    } else {
-        Capability::FixDelivery.level()
     }
 }
 

@@ -1,5 +1,5 @@
 //! The thread that starts an attempt for each counterparty with `connect`. It paces the attempts only
-//! below feature level 7, and while the cluster does not let it dial.
+//! under rules without a queue, and while the cluster does not let it dial.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

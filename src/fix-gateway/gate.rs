@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-use super::changes::NEEDS_LEVEL_5;
+use super::changes::NEEDS_VERSION;
 use super::link::Link;
 use super::roster::Account;
 use super::wall_time;
@@ -91,7 +91,7 @@ impl Gate {
         let (counter, effect, cause) = match verdict {
             Verdict::Pass => return verdict,
             Verdict::Wait if was_waiting => return verdict,
-            Verdict::Wait => (&counters.delayed, "delayed, because rejecting it ", NEEDS_LEVEL_5),
+            Verdict::Wait => (&counters.delayed, "delayed, because rejecting it ", NEEDS_VERSION),
             Verdict::Reject => (&counters.throttled, "rejected", ""),
             Verdict::Flood => (&counters.floods, "answered with a Logout", ""),
         };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mio::Token;
 
-use super::changes::{Changes, NEEDS_LEVEL_5};
+use super::changes::{Changes, NEEDS_VERSION};
 use super::commands::Commands;
 use super::gate::Gate;
 use super::link::Link;
@@ -212,16 +212,16 @@ impl Inbound {
         } else if self.commands.has_terms() {
             Ok(Request::Open(logon, terms))
         } else if terms.version != Version::Fix44 {
-            Err(format!("{} {NEEDS_LEVEL_5}", terms.version).into())
+            Err(format!("{} {NEEDS_VERSION}", terms.version).into())
         } else if link.party.has_hours() {
-            Err(format!("a schedule with open or closed periods {NEEDS_LEVEL_5}").into())
+            Err(format!("a schedule with open or closed periods {NEEDS_VERSION}").into())
         } else {
             Ok(Request::Logon(logon, terms.policy))
         }
     }
 
     fn forward(&mut self, link: &mut Link, socket: &mut Socket, turn: &Turn<'_>) -> Result<Step> {
-        // Below feature level 5 there are no marks, so the answers alone must open the window.
+        // Under the basic rules there are no marks, so the answers alone must open the window.
         let read =
             if self.commands.has_terms() { link.state.read_entry } else { Sequence(u64::MAX) };
         self.commands.window.release_through(read);
@@ -419,7 +419,7 @@ impl Inbound {
         Ok(step)
     }
 
-    /// Starts a Logout whose confirmation is awaited. Below feature level 5 it is not, so this
+    /// Starts a Logout whose confirmation is awaited. Under the basic rules it is not, so this
     /// returns the request that ends the connection.
     fn leave(&mut self, link: &Link, text: String, now: Nanos) -> Result<Option<Request>> {
         if !self.commands.has_terms() {

@@ -42,7 +42,7 @@ pub(super) struct State {
     pub(super) due_at: Option<Timestamp>,
     /// Another connection has kept the Logon out, so it must be sent again at this time.
     pub(super) retry_logon_at: Option<Nanos>,
-    /// The cluster takes `Start` and the other requests of feature level 6.
+    /// The cluster takes `Start` and the other requests of the delivery rules.
     pub(super) has_delivery_rules: bool,
     /// When to send `CheckSchedule` once.
     pub(super) wake_at: Option<Nanos>,

@@ -153,5 +153,5 @@ fn page(shared: &Shared) -> String {
     each("fix_throttled_total", "Messages that the throttle rejected.", |it| &it.throttled);
     each("fix_delayed_total", "Messages that the throttle delayed.", |it| &it.delayed);
     each("fix_floods_total", "Logouts for a flood of messages.", |it| &it.floods);
-    page.text
+    page.into_text()
 }

@@ -323,7 +323,7 @@ fn count(link: &mut Link, message: Stored<'_>) {
     }
 }
 
-/// Leaves the rest of a resend to the cluster. Below feature level 6, it logs the counterparty out.
+/// Leaves the rest of a resend to the cluster. Without the delivery rules, it logs the counterparty out.
 fn hand_over(link: &mut Link, resend: &Resend, base: u64, missing: RangeInclusive<u64>) {
     let (first, last) = missing.into_inner();
     if link.state.has_delivery_rules {

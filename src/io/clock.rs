@@ -11,9 +11,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_base::types::{Nanos, Timestamp};
 
-#[doc(hidden)]
-pub use self::SystemClock as HostClock;
-
 /// The smallest correction that is applied at once instead of slewed, in nanoseconds. A difference
 /// this large means that the wall clock was set.
 pub const STEP_NS: i64 = 500_000_000;

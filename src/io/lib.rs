@@ -7,7 +7,6 @@
 
 pub mod clock;
 pub mod clock_sync;
-mod compat;
 pub mod disk;
 pub mod log_reader;
 pub mod memory;
@@ -18,12 +17,7 @@ pub mod random;
 pub mod shm;
 pub mod wake;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use log_reader::{LogReader, OpenError, ReadOptions, SegmentFile, Tier, Tiers};
 pub use memory::hot_tier::{HotTierError, HotTierSettings, HotTierWarning, MappedHotTier};
 pub use memory::mapping::{MappedMemory, MappedView};
 pub use memory::shared_page::{MappedWords, SharedReader};
-
-#[doc(hidden)]
-pub use self::MappedHotTier as HostHotTier;

@@ -15,6 +15,6 @@ pub use engine::{
     Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, MemberChange,
     SnapshotInfo,
 };
-pub use node::control::cluster::membership::{member_json, members_json};
+pub use node::control::cluster::membership::members_json;
 pub use node::control::{Ended, SourceError};
 pub use node::{Node, NodeError, NodeOptions, state_limits};

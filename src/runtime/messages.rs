@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 
-use quorate_base::frame::levels::Capability;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::Wake;
 use quorate_base::types::NodeId;
@@ -42,8 +41,8 @@ pub enum MessageError {
     /// The receiver is not in this node's member list.
     #[error("node {0} is not a member")]
     NotMember(NodeId),
-    /// The cluster's upgrade is not finalized, or a new node has yet to follow its first leader.
-    #[error("messages need feature level 7; wait for the first leader, or finalize the upgrade")]
+    /// The cluster's feature level has no messages. No node returns this error.
+    #[error("the cluster's feature level has no messages")]
     FeatureLevel,
     /// A message from this node was not of the expected type, and was dropped.
     #[error("cannot decode a message from node {0}")]
@@ -130,9 +129,6 @@ impl<M: Message> Messenger<M> {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(MessageError::TooLarge(bytes.len()));
         }
-        if !self.state.has_level.load(Ordering::Relaxed) {
-            return Err(MessageError::FeatureLevel);
-        }
         if !self.state.rate.lock().unwrap_or_else(PoisonError::into_inner).admit(SystemClock.now())
         {
             return Err(MessageError::Busy);
@@ -152,7 +148,6 @@ impl<M: Message> Messenger<M> {
 struct State {
     /// By node id.
     members: [AtomicBool; NODES_MAX],
-    has_level: AtomicBool,
     rate: Mutex<RateLimit>,
     waker: Mutex<Option<Arc<dyn Wake>>>,
 }
@@ -171,7 +166,6 @@ impl MessagePort {
         let (inbox, from_node) = bounded(UNREAD_MAX);
         let state = Arc::new(State {
             members: [const { AtomicBool::new(false) }; NODES_MAX],
-            has_level: AtomicBool::new(false),
             rate: Mutex::default(),
             waker: Mutex::default(),
         });
@@ -188,10 +182,6 @@ impl MessagePort {
     /// Publishes what a messenger checks before it accepts a message.
     pub(crate) fn follow(&self, controller: &Controller) {
         let state = &self.messenger.state;
-        state.has_level.store(
-            Capability::ProgramMessages.is_enabled_at(controller.levels().in_use()),
-            Ordering::Relaxed,
-        );
         let mut listed = [false; NODES_MAX];
         for member in controller.members().list().members() {
             listed[usize::from(member.node().0)] = true;

@@ -1,6 +1,6 @@
-//! The names that scripts, dashboards and configuration files use still exist. Each release has lists of them, one item a line.
+//! The names that scripts, dashboards and configuration files use still exist. The last release has lists of them, one item a line.
 //!
-//! With `QUORATE_WRITE_LISTS=DIR`, the tests write the unreleased lines to `DIR`, for a new release. Write `routes.txt` and
+//! With `QUORATE_WRITE_LISTS=DIR`, the tests write the lists of this build to `DIR`, for a new release. Write `routes.txt` and
 //! `exit-codes.txt` by hand, and remove the status keys that depend on timing.
 
 use std::collections::BTreeSet;
@@ -45,7 +45,7 @@ const OPEN_LABELS: &[&str] = &[
 /// Subcommands of `quorate` and of `quorate-log` whose JSON keys are listed.
 const NODE_REPORTS: &[&str] = &[
     "status",
-    "status --group",
+    "status --cluster",
     "members",
     "site list",
     "operator list",
@@ -71,7 +71,7 @@ fn released_configuration_keys_and_their_variables_exist() {
 }
 
 #[test]
-fn released_subcommands_and_flags_are_accepted() {
+fn help_shows_the_released_subcommands_and_flags() {
     let mut documented = Lines::new();
     for (program, _) in PROGRAMS {
         add_help(program, &mut documented);
@@ -79,7 +79,6 @@ fn released_subcommands_and_flags_are_accepted() {
     let mut lost = missing("commands.txt", &documented);
     // `simulate` exists only with the feature `sim`, which `cargo test -p quorate` leaves out.
     lost.retain(|line| cfg!(feature = "sim") || !line.starts_with("quorate simulate"));
-    lost.retain(|line| !is_hidden_alias(line));
     assert_none(&lost);
 }
 
@@ -153,21 +152,16 @@ fn damage_first_entry(group: &Group) {
     fs::write(folder.join(SEGMENT), bytes).unwrap();
 }
 
-/// The lines of the list `name` in all releases.
+/// The lines of the last release's list `name`.
 fn released(name: &str) -> Lines {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat");
-    let read = |commit: &str| fs::read_to_string(folder.join(commit).join(name)).ok();
-    // A list that a release has not changed, or that is newer than the release, has no file.
-    let lists: Vec<_> = crate::releases::commits().filter_map(read).collect();
-    assert!(!lists.is_empty(), "no release has {name}");
-    let lines = lists.iter().flat_map(|list| list.lines());
-    lines.filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
+    let list = crate::releases::list(name);
+    list.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 /// The released lines that this build lacks.
 pub(crate) fn missing(name: &str, current: &Lines) -> Lines {
     if let Some(folder) = std::env::var_os("QUORATE_WRITE_LISTS") {
-        let lines = (current - &released(name)).into_iter().collect::<Vec<_>>().join("\n");
+        let lines = current.iter().cloned().collect::<Vec<_>>().join("\n");
         let text = format!("# Checked by interfaces.rs. Never edit this file.\n{lines}\n");
         fs::write(Path::new(&folder).join(name), text).unwrap();
     }
@@ -227,15 +221,6 @@ fn add_help(command: &str, lines: &mut Lines) {
             add_help(&format!("{command} {term}"), lines);
         }
     }
-}
-
-/// Whether the parser knows a subcommand or flag that the help does not list.
-fn is_hidden_alias(line: &str) -> bool {
-    // A flag may take the first `--help` as its value.
-    let output = run(&format!("{line} --help --help"));
-    let lacks_value =
-        ["a value is required", "invalid value"].map(|why| err(&output).contains(why));
-    output.status.success() || lacks_value.contains(&true)
 }
 
 /// Each metric with its type, and each series with its labels in alphabetical order.

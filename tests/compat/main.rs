@@ -1,4 +1,5 @@
-//! Programs written against a release keep working, and the data that it stored opens. See docs/internals/testing.md.
+//! Programs that follow the last release's manual keep working, and the data of every release opens.
+//! See docs/internals/testing.md.
 #![cfg(feature = "io")]
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
@@ -10,6 +11,8 @@ mod programs;
 #[path = "../support/releases.rs"]
 mod releases;
 
+#[cfg(all(feature = "fix", feature = "sim"))]
+mod api;
 #[cfg(feature = "fix")]
 #[path = "../cluster/services/example.rs"]
 #[allow(dead_code)] // the cluster tests use the rest

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use crate::group::polling::eventually;
 use crate::group::{Group, SMALL, quorate};
-use crate::releases;
 use crate::shapes::{self, INIT_FLAGS, Sample};
 
 #[test]
@@ -15,13 +14,13 @@ fn output_keeps_the_shape_of_the_last_release() {
         Vec::new()
     });
     let sample = Sample::start(group, &quorate);
-    let printed = eventually("the released shapes", || -> Result<_, String> {
+    let printed = eventually("the released shapes", || {
         let printed = sample.shapes();
-        shapes::compare(&shapes::recorded(releases::last()), &printed)?;
+        shapes::compare(&shapes::recorded(), &printed)?;
         Ok(printed)
     });
     if let Some(folder) = std::env::var_os("QUORATE_WRITE_LISTS") {
-        let comment = "# What this release printed, masked by shapes.rs. Never edit this file.";
+        let comment = "# What the last release printed, masked by shapes.rs. Never edit this file.";
         let text = format!("{comment}\n{}", shapes::text(&printed));
         fs::write(Path::new(&folder).join("output.txt"), text).unwrap();
     }

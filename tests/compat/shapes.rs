@@ -1,10 +1,9 @@
 //! The shape of the text that scripts parse: its lines, its columns and their order, without the values that vary.
 //!
-//! Each release has its shapes in `output.txt`. A line `$ COMMAND` begins the output of one of `CASES`.
+//! The last release has its shapes in `output.txt`. A line `$ COMMAND` begins the output of one of `CASES`.
 
 use std::fmt::Write;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use regex::Regex;
@@ -62,8 +61,7 @@ static CASES: [Case; 6] = [
     },
     Case { command: "tail --no-follow", input: "", masks: ENTRIES, may_grow: true },
     Case { command: "status", input: "", masks: KEYS, may_grow: true },
-    // The spelling of `--cluster` that older releases know too.
-    Case { command: "status --group", input: "", masks: TABLE, may_grow: false },
+    Case { command: "status --cluster", input: "", masks: TABLE, may_grow: false },
 ];
 
 /// The flags of `init` for a cluster of `book` with two nodes. Multicast would make the output depend on the host.
@@ -123,10 +121,9 @@ impl<'a> Sample<'a> {
     }
 }
 
-/// The text of a release's `output.txt`.
-pub(crate) fn recorded(commit: &str) -> String {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat");
-    fs::read_to_string(folder.join(commit).join("output.txt")).unwrap()
+/// The text of `output.txt`.
+pub(crate) fn recorded() -> String {
+    crate::releases::list("output.txt")
 }
 
 /// The shapes as `output.txt` has them.

@@ -1,11 +1,11 @@
 //! A cluster of the last release is upgraded to this build node by node, while a client of that release sends commands.
 //!
-//! Run it with `cargo test-upgrade`. It builds the release from Git, unless `QUORATE_RELEASE_PROGRAMS` names a folder with its
-//! `quorate`.
+//! Run it with `cargo test-upgrade`.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 #[path = "../support/group.rs"]
 mod group;
+mod last_release;
 #[path = "../support/location.rs"]
 mod location;
 #[path = "../support/programs.rs"]
@@ -14,23 +14,26 @@ mod programs;
 mod releases;
 mod shapes;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate::config::ConfigBuilder;
 use quorate::runtime::ask_value;
-use quorate::runtime::config::Layers;
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use serde_json::Value;
 
-use group::{Group, PATIENCE, SMALL, err, out, quorate, quorate_at};
+use group::polling::eventually;
+use group::{Folder, Group, PATIENCE, SMALL, err, out, quorate};
 use location::Location;
 
+/// The event of a node that has started.
+const STARTED: &str = "Q-1191";
 /// Longer than one datagram.
 const COMMAND_BYTES: usize = 2000;
 /// Commands sent while a node is down: more than the leader keeps in memory, so that the node needs the TCP catch-up.
@@ -40,68 +43,39 @@ const PACE: Duration = Duration::from_millis(4);
 /// The same while a node catches up, which an unoptimised build on a busy host does more slowly than the full load grows.
 const SLOW_PACE: Duration = Duration::from_millis(50);
 
-static RELEASE: Release =
-    Release { commit: "a2f15dff", version: "0.1.8", feature_level: 10, program: OnceLock::new() };
-
-fn last_release() -> &'static Release {
-    assert_eq!(releases::last(), RELEASE.commit);
-    &RELEASE
+/// Writes a cluster's configuration with the release's `init`, and starts nothing.
+fn found(nodes: u16, service: &str, set: &[&str], init_flags: &[&str]) -> Group {
+    Group::found_with(nodes, service, &[SMALL, set].concat(), |init, _| {
+        let mut old = last_release::quorate();
+        old.args(init.get_args()).args(["--nodes", &nodes.to_string()]).args(init_flags);
+        *init = old;
+        Vec::new()
+    })
 }
 
-struct Release {
-    commit: &'static str,
-    version: &'static str,
-    /// The feature level of a cluster that this release founds.
-    feature_level: u64,
-    program: OnceLock<PathBuf>,
+/// Has the release restore the backup of an `echo` service into a new cluster, which keeps the backup's feature level.
+fn restored(nodes: u16, release: &str, fixture: &str) -> Group {
+    let group = found(nodes, "echo", &["group.command_bytes_max=16384"], &[]);
+    let unpacked = Folder::new();
+    releases::unpack_fixture(release, fixture, unpacked.path());
+    let mut recover = released(&group, 0, "recover --as-new-cluster --yes");
+    succeeded(&recover.arg("--from").arg(unpacked.path().join("backup")).output().unwrap());
+    group
 }
 
-impl Release {
-    /// The release's `quorate`.
-    fn quorate(&self) -> Command {
-        quorate_at(self.program.get_or_init(|| {
-            let given = std::env::var_os("QUORATE_RELEASE_PROGRAMS");
-            let program = given.map_or_else(|| self.build(), PathBuf::from).join("quorate");
-            assert!(program.is_file(), "{} does not exist", program.display());
-            program
-        }))
-    }
+/// A subcommand of the release, with the configuration of a node.
+fn released(group: &Group, node: usize, line: &str) -> Command {
+    let mut command = last_release::quorate();
+    command.args(line.split(' ')).arg("--config").arg(&group.nodes[node].file);
+    command
+}
 
-    /// Returns the folder with the program. Later runs reuse the build.
-    fn build(&self) -> PathBuf {
-        let run =
-            |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
-        let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).join("releases");
-        let (folder, target) = (releases.join(self.commit), releases.join("target"));
-        let source = folder.join("source");
-        fs::create_dir_all(&source).unwrap();
-        // The releases share their dependencies in one target directory, where each build overwrites the previous program.
-        let lock = File::create(releases.join("lock")).unwrap();
-        lock.lock().unwrap();
-        if folder.join("quorate").is_file() {
-            return folder;
-        }
-        releases::extract(self.commit, ".", &source);
-        let mut cargo = programs::outside_cargo(env!("CARGO"));
-        cargo.current_dir(&source).env("QUORATE_COMMIT", self.commit);
-        cargo.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
-        // A recent release can then reuse the compiled dependencies of this build.
-        cargo
-            .env("CARGO_BUILD_BUILD_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap());
-        run(cargo.args(["build", "--locked", "--bin", "quorate", "--target-dir"]).arg(&target));
-        fs::rename(target.join("debug/quorate"), folder.join("quorate")).unwrap();
-        folder
+fn start_released_nodes(group: &mut Group, level: u64) {
+    for node in 0..group.nodes.len() {
+        group.start_node_as(node, last_release::quorate(), &[]);
     }
-
-    /// Writes a group's configuration with the release's `init`, and starts nothing.
-    fn found(&self, nodes: u16, service: &str, init_flags: &[&str]) -> Group {
-        Group::found_with(nodes, service, SMALL, |init, _| {
-            let mut old = self.quorate();
-            old.args(init.get_args()).args(["--nodes", &nodes.to_string()]).args(init_flags);
-            *init = old;
-            Vec::new()
-        })
-    }
+    wait_until_current(group);
+    wait_for_level(group, level);
 }
 
 #[derive(Default)]
@@ -120,14 +94,19 @@ struct Load {
     reader: Option<JoinHandle<()>>,
 }
 
+/// The service `sequencer` publishes each command, and `echo` returns it.
+fn has_stream(group: &Group) -> bool {
+    group.nodes[0].settings.group.service.name() == "sequencer"
+}
+
 fn command(number: u64) -> String {
     format!("{number:x>COMMAND_BYTES$}")
 }
 
 impl Load {
-    fn start(release: &Release, config: &Path) -> Self {
-        let mut program = release.quorate();
-        program.args(["send", "--json", "--timeout", "40", "--config"]).arg(config);
+    fn start(group: &Group) -> Self {
+        let echoes = !has_stream(group);
+        let mut program = released(group, 0, "send --json --timeout 40");
         let mut client = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (mut input, output) = (client.stdin.take().unwrap(), client.stdout.take().unwrap());
         let progress = Arc::new(Progress::default());
@@ -148,7 +127,11 @@ impl Load {
             for (number, line) in (0..).zip(BufReader::new(output).lines()) {
                 let answer: Value = serde_json::from_str(&line.unwrap()).unwrap();
                 assert_eq!(answer["outcome"], "applied", "command {number}");
-                assert_eq!(answer["reply"]["sequence"], answer["sequence"], "{answer}");
+                if echoes {
+                    assert_eq!(answer["reply"]["text"], command(number));
+                } else {
+                    assert_eq!(answer["reply"]["sequence"], answer["sequence"], "{answer}");
+                }
                 shared.answered.store(number + 1, Ordering::Release);
             }
         });
@@ -244,7 +227,7 @@ fn open_output_ports(group: &mut Group) {
             part.insert_str(0, &format!("output = \"{address}\"\n"));
         }
         fs::write(&node.file, parts.join("[[members]]\n")).unwrap();
-        node.settings = Layers::new().file(&node.file).check().unwrap();
+        node.settings = ConfigBuilder::new().file(&node.file).check().unwrap();
     }
 }
 
@@ -266,13 +249,11 @@ fn wait_until_current(group: &mut Group) {
 }
 
 /// Transfers the leadership with the release's command line, and checks that the new leader serves all nodes.
-fn lead_from(release: &Release, group: &mut Group, node: usize, load: &Load) {
+fn lead_from(group: &mut Group, node: usize, load: &Load) {
     let deadline = Instant::now() + PATIENCE;
     while group.status(node).is_none_or(|status| status["role"] != "leader") {
         // A transfer is refused while its target is behind.
-        let mut transfer = release.quorate();
-        transfer.args(["transfer", "--to", &node.to_string(), "--config"]);
-        let output = transfer.arg(&group.nodes[node].file).output().unwrap();
+        let output = released(group, node, &format!("transfer --to {node}")).output().unwrap();
         assert!(
             Instant::now() < deadline,
             "node {node} does not lead: {}{}",
@@ -284,22 +265,19 @@ fn lead_from(release: &Release, group: &mut Group, node: usize, load: &Load) {
     wait_until_current(group);
 }
 
-/// The group table of the last upgraded node has the members of the release too.
-fn assert_group_table(release: &Release, group: &Group, upgraded: usize) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+/// The table of an upgraded node has the members that run the release too.
+fn assert_cluster_table(group: &Group, upgraded: usize) {
+    let released = last_release::version();
+    eventually("the table of the cluster", || {
         let output = group.run(upgraded, "status", &["--cluster", "--json"]);
         let table: Value = serde_json::from_slice(&output.stdout).unwrap();
         let is_complete = |node: usize| {
             let row = &table["members"][node];
-            let level = if node <= upgraded { NEWEST_LEVEL } else { release.feature_level };
-            row["reachable"] == true && row["feature_level"] == level && row["version"].is_string()
+            let version = if node <= upgraded { env!("CARGO_PKG_VERSION") } else { &released };
+            row["reachable"] == true && row["version"] == version
         };
-        if (0..3).all(is_complete) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{table}");
-    }
+        (0..3).all(is_complete).then_some(()).ok_or_else(|| table.to_string())
+    });
 }
 
 fn wait_for_level(group: &mut Group, level: u64) {
@@ -313,23 +291,22 @@ fn succeeded(output: &Output) -> String {
     out(output)
 }
 
-fn upgrade_status(group: &Group, node: usize) -> Value {
-    serde_json::from_str(&succeeded(&group.run(node, "upgrade status", &["--json"]))).unwrap()
+fn upgrade_state(group: &Group) -> Value {
+    let status = succeeded(&group.run(0, "upgrade status", &["--json"]));
+    serde_json::from_str::<Value>(&status).unwrap()["state"].take()
 }
 
 /// Replaces each node by the release, and then by this build again. Each starts from a
 /// snapshot, a node state and output files that the other has written.
 fn go_back_and_forward(
-    release: &Release,
     group: &mut Group,
+    level: u64,
     load: &Load,
     wait_for_subscriber: impl Fn(&mut Group, u64),
 ) {
     for is_back in [true, false] {
         for node in 0..3 {
-            let mut snapshot = release.quorate();
-            snapshot.args(["snapshot", "--wait", "40", "--config"]).arg(&group.nodes[node].file);
-            succeeded(&snapshot.output().unwrap());
+            succeeded(&released(group, node, "snapshot --wait 40").output().unwrap());
             let taken = group.status(node).unwrap()["snapshot"]["newest"].clone();
             // One node leaves no clean-shutdown mark.
             if node == 1 {
@@ -338,47 +315,56 @@ fn go_back_and_forward(
                 group.stop(node);
             }
             load.advance(group, 50);
-            let program = if is_back { release.quorate() } else { quorate() };
+            let program = if is_back { last_release::quorate() } else { quorate() };
             group.start_node_as(node, program, &[]);
             wait_until_current(group);
             let status = group.status(node).unwrap();
             assert_eq!(status["snapshot"]["newest"], taken, "{}", group.told(node));
-            let version = if is_back { release.version } else { env!("CARGO_PKG_VERSION") };
+            let version = if is_back {
+                last_release::version()
+            } else {
+                env!("CARGO_PKG_VERSION").to_owned()
+            };
             assert_eq!(status["version"], version);
-            lead_from(release, group, node, load);
+            lead_from(group, node, load);
             wait_for_subscriber(group, load.answered());
         }
-        wait_for_level(group, release.feature_level);
-        for node in 0..3 {
+        wait_for_level(group, level);
+        for node in (0..3).filter(|_| has_stream(group)) {
             assert_eq!(group.status(node).unwrap()["output_history"]["state"], "complete");
         }
     }
 }
 
-/// Checks the release's `output.txt`, with which `output.rs` compares this build.
-fn assert_prints_its_recorded_shapes(release: &Release) {
-    let program = || release.quorate();
-    let sample = shapes::Sample::start(release.found(2, "book", &shapes::INIT_FLAGS), &program);
-    let recorded = shapes::recorded(release.commit);
-    group::polling::eventually(release.commit, || shapes::compare(&recorded, &sample.shapes()));
+/// `.ci/run` runs this test among its builds, so that no compiler disturbs the others.
+#[test]
+fn last_release_starts() {
+    succeeded(&last_release::quorate().arg("--version").output().unwrap());
 }
 
-fn upgrade(release: &Release, init_flags: &[&str]) {
-    assert_prints_its_recorded_shapes(release);
-    let mut group = release.found(3, "sequencer", init_flags);
-    open_output_ports(&mut group);
-    for node in 0..3 {
-        group.start_node_as(node, release.quorate(), &[]);
+/// Checks `output.txt`, with which `output.rs` compares this build.
+#[test]
+fn last_release_prints_its_recorded_shapes() {
+    let group = found(2, "book", &[], &shapes::INIT_FLAGS);
+    let sample = shapes::Sample::start(group, &last_release::quorate);
+    let recorded = shapes::recorded();
+    eventually("the recorded shapes", || shapes::compare(&recorded, &sample.shapes()));
+}
+
+/// Upgrades three nodes that are at this feature level, goes back, upgrades again, and finalizes.
+fn upgrade(mut group: Group, level: u64) {
+    let applied_before = if group.data(0).exists() { group.replay(0).commands.len() } else { 0 };
+    if has_stream(&group) {
+        open_output_ports(&mut group);
     }
-    wait_until_current(&mut group);
+    start_released_nodes(&mut group, level);
     let table = group.run(0, "status", &["--cluster"]);
     assert_eq!(out(&table).matches("node-").count(), 3, "{table:?}");
-    let config = &group.nodes[0].file;
-    let load = Load::start(release, config);
+    let load = Load::start(&group);
     // Every node stops once, so the subscribers of both builds have to change nodes.
-    let programs = [release.quorate(), quorate()].into_iter();
+    let programs = [last_release::quorate(), quorate()].into_iter().filter(|_| has_stream(&group));
     let subscriptions: Vec<_> =
-        programs.map(|program| Subscription::start(program, config)).collect();
+        programs.map(|program| Subscription::start(program, &group.nodes[0].file)).collect();
     let wait_for_subscriber = |group: &mut Group, messages: u64| {
         for subscription in &subscriptions {
             subscription.wait_for(group, messages);
@@ -386,23 +372,24 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
     };
     for node in 0..3 {
         // Node 0 returns to an old leader with old followers, node 1 to an old leader with a new one, node 2 to a new leader.
-        lead_from(release, &mut group, (node + 1) % 3, &load);
-        let level = |status: &Value| status["words"]["feature_level"].as_u64();
-        assert!(
-            (0..node).all(|new| level(&group.status(new).unwrap()) == Some(release.feature_level))
-        );
+        lead_from(&mut group, (node + 1) % 3, &load);
         wait_for_subscriber(&mut group, load.answered());
         group.stop(node);
         load.advance(&mut group, MISSED_COMMANDS);
         wait_for_subscriber(&mut group, load.answered());
         group.start_node(node);
         wait_until_current(&mut group);
-        lead_from(release, &mut group, node, &load);
-        assert_group_table(release, &group, node);
+        lead_from(&mut group, node, &load);
+        assert_cluster_table(&group, node);
+        wait_for_level(&mut group, level);
     }
-    go_back_and_forward(release, &mut group, &load, wait_for_subscriber);
-    assert_eq!(upgrade_status(&group, 0)["state"], "finalized");
+    go_back_and_forward(&mut group, level, &load, wait_for_subscriber);
+    if level < NEWEST_LEVEL {
+        assert_eq!(upgrade_state(&group), "not_finalized");
+        succeeded(&group.run(0, "upgrade finalize", &[]));
+    }
     wait_for_level(&mut group, NEWEST_LEVEL);
+    assert_eq!(upgrade_state(&group), "finalized");
     load.advance(&mut group, 20);
     let sent = load.finish();
     wait_for_subscriber(&mut group, sent);
@@ -411,12 +398,35 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
     }
     group.settle();
     group.stop_all();
-    assert_eq!(group.replay_all().commands.len() as u64, sent, "each command is applied once");
+    let applied = group.replay_all().commands.len() - applied_before;
+    assert_eq!(applied as u64, sent, "each command is applied once");
 }
 
 #[test]
-fn cluster_of_the_last_release_upgrades_and_goes_back_under_load() {
-    upgrade(last_release(), &[]);
+fn cluster_at_level_9_upgrades_goes_back_and_is_finalized_under_load() {
+    upgrade(restored(3, "4e8f9c9e", "backup-8"), 9);
+}
+
+#[test]
+fn cluster_at_level_10_upgrades_and_goes_back_under_load() {
+    upgrade(found(3, "sequencer", &[], &[]), 10);
+}
+
+#[test]
+fn restart_tells_a_cluster_below_level_9_to_finalize_first() {
+    let mut group = restored(3, "5247e530", "backup-7");
+    start_released_nodes(&mut group, 8);
+    let starts = |group: &Group| [0, 1, 2].map(|node| group.events_with(node, STARTED));
+    let before = starts(&group);
+    let refused = group.run(0, "restart", &["--cluster"]);
+    let has_advice = err(&refused).contains("quorate upgrade finalize");
+    assert!(!refused.status.success() && has_advice, "{refused:?}");
+    assert_eq!(starts(&group), before, "no node has been restarted");
+
+    succeeded(&released(&group, 0, "upgrade finalize").output().unwrap());
+    wait_for_level(&mut group, 10);
+    succeeded(&group.run(0, "restart", &["--cluster"]));
+    assert_eq!(starts(&group), before.map(|count| count + 1));
 }
 
 /// Sends lines that a leader packs if it may.
@@ -428,53 +438,48 @@ fn send_lines(group: &Group, mut program: Command, count: usize) {
 }
 
 #[test]
-fn last_release_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
-    assert_reads_backups_and_generated_files(last_release());
+fn last_release_reads_the_backups_and_generated_files_at_level_9() {
+    assert_reads_backups_and_generated_files(restored(1, "4e8f9c9e", "backup-8"), 9);
 }
 
-fn assert_reads_backups_and_generated_files(release: &Release) {
-    let mut group = release.found(1, "sequencer", &[]);
-    group.start_node_as(0, release.quorate(), &[]);
-    wait_for_level(&mut group, release.feature_level);
+#[test]
+fn last_release_reads_the_backups_and_generated_files_at_level_10() {
+    assert_reads_backups_and_generated_files(found(1, "sequencer", &[], &[]), 10);
+}
+
+fn assert_reads_backups_and_generated_files(mut group: Group, level: u64) {
+    start_released_nodes(&mut group, level);
     group.stop(0);
+    let applied_before = group.replay(0).commands.len();
     group.start_node(0);
     send_lines(&group, quorate(), 1000);
     succeeded(&group.run(0, "snapshot", &[]));
     send_lines(&group, quorate(), 10);
     group.settle();
-    let (config, shown) = (group.nodes[0].file.clone(), group.path().join("group/shown.toml"));
+    let backup = group.path().join("backup");
+    succeeded(&group.run(0, "backup", &["--to", backup.to_str().unwrap()]));
     // `member add` writes a new member's file from this text.
     let exported = ask_value(&group.nodes[0].settings.node.admin_socket, "export configuration");
+    let shown = group.path().join("group/shown.toml");
     fs::write(&shown, exported.unwrap()["text"].as_str().unwrap()).unwrap();
-    succeeded(
-        &release.quorate().args(["config", "check", "--config"]).arg(&shown).output().unwrap(),
-    );
-    succeeded(&group.run(0, "upgrade finalize", &[]));
-    group.settle();
-    let finalized = group.path().join("finalized");
-    succeeded(&group.run(0, "backup", &["--to", finalized.to_str().unwrap()]));
+    let mut check = last_release::quorate();
+    succeeded(&check.args(["config", "check", "--config"]).arg(&shown).output().unwrap());
     group.stop(0);
 
     fs::remove_dir_all(group.data(0)).unwrap();
     fs::remove_dir_all(group.hot(0)).unwrap();
-    let restore = |from: &Path| {
-        let mut restore = release.quorate();
-        restore.args(["recover", "--config"]).arg(&config).arg("--from").arg(from);
-        restore.output().unwrap()
-    };
-    succeeded(&restore(&finalized));
-    group.start_node_as(0, release.quorate(), &[]);
-    send_lines(&group, release.quorate(), 1);
+    succeeded(&released(&group, 0, "recover --yes").arg("--from").arg(&backup).output().unwrap());
+    start_released_nodes(&mut group, level);
+    send_lines(&group, last_release::quorate(), 1);
     group.stop(0);
-    assert_eq!(group.replay(0).commands.len(), 1011);
+    assert_eq!(group.replay(0).commands.len() - applied_before, 1011);
 }
 
 #[test]
 fn counts_of_modules_pass_between_the_last_release_and_this_build() {
-    let release = last_release();
-    let mut site = Location::of(release.found(1, "echo", &[]));
-    site.start_node(0, release.quorate());
-    wait_for_level(&mut site.group, release.feature_level);
+    let mut site = Location::of(found(1, "echo", &[], &[]));
+    site.start_node(0, last_release::quorate());
+    site.wait_for_leader();
     site.create_london();
     // The count must be the edge's, and not that of a leader which has taken the modules over.
     site.done("edit london --failover false");
@@ -486,16 +491,15 @@ fn counts_of_modules_pass_between_the_last_release_and_this_build() {
     site.group.stop(0);
     site.start_node(0, quorate());
     site.wait_for_leader();
-    site.start_edge(release.quorate());
+    site.start_edge(last_release::quorate());
     site.done("module create screen --system room --driver absent");
     site.until("show london --json", r#""failing":2"#);
 }
 
 #[test]
 fn edges_and_nodes_of_the_last_release_work_with_those_of_this_build() {
-    let release = last_release();
-    let mut site = Location::of(release.found(1, "echo", &[]));
-    site.start_node(0, release.quorate());
+    let mut site = Location::of(found(1, "echo", &[], &[]));
+    site.start_node(0, last_release::quorate());
     site.wait_for_leader();
     site.create_london();
     site.done("module create lamp --system room --driver live");
@@ -512,6 +516,6 @@ fn edges_and_nodes_of_the_last_release_work_with_those_of_this_build() {
     site.group.stop(0);
     site.start_node(0, quorate());
     site.wait_for_leader();
-    site.start_edge(release.quorate());
+    site.start_edge(last_release::quorate());
     change_reaches_the_edge(&site, 55);
 }

@@ -4,6 +4,8 @@ mod failover;
 mod members;
 mod rolling;
 mod snapshot;
+mod status;
+mod support;
 
 use crate::group::Group;
 

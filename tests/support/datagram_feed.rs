@@ -8,10 +8,11 @@
 use std::net::SocketAddr;
 
 use quorate::client::{Client, ClientSettings, ReadConsistency, Reader};
+use quorate::stream::channel::loans::Lent;
 use quorate::stream::channel::message::{AnswerHeader, AnswerKind};
 use quorate::stream::transport::datagram::{
-    ChannelHeader, DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE,
-    WelcomeBody, parse,
+    ChannelHeader, DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_DEADLINES,
+    FLAG_LANE, WelcomeBody, parse,
 };
 use quorate::stream::{ChannelTable, ChannelTableSettings};
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, Sequence, SessionId};
@@ -81,7 +82,8 @@ fn welcome(client: &mut Client<MemoryNetwork>, now: Nanos, port: &Port) -> u64 {
         command_bytes_max: 1_000.into(),
         in_flight_max: 16.into(),
     };
-    let header = DatagramHeader::new(DatagramKind::Welcome, GROUP, None, Leadership::default());
+    let mut header = DatagramHeader::new(DatagramKind::Welcome, GROUP, None, Leadership::default());
+    header.flags = FLAG_DEADLINES;
     port.deliver(peer(), &[header.as_bytes(), body.as_bytes()].concat());
     client.poll(now, |_| {});
     assert!(client.session().is_some());
@@ -123,12 +125,12 @@ fn dress_answer(bytes: &[u8], mode: u8, number: u64) -> Vec<u8> {
 fn feed_node(lanes: &mut ChannelTable, now: Nanos, from: SocketAddr, bytes: &[u8]) {
     if let Ok((header, kind, body)) = parse(bytes, GROUP) {
         // What a lane is not told, its lanes must refuse by themselves.
-        let _ = lanes.on_datagram(now, from, header, kind, body);
+        let _ = lanes.receive(now, from, header, kind, body, &Lent::NONE);
         let _ = WelcomeBody::ref_from_prefix(body);
     }
     for _ in 0..lanes.ready_count() {
         let Some(lane) = lanes.next_ready() else { break };
-        let Ok(Some(message)) = lanes.message(lane) else {
+        let Ok(Some(message)) = lanes.end(lane).message(lanes.pools()[0]) else {
             // No message: the lane ends, and another one begins.
             lanes.close(lane);
             lanes.open(now, SessionId(SESSION), NODE_EPOCH, peer()).expect("room");
@@ -136,10 +138,10 @@ fn feed_node(lanes: &mut ChannelTable, now: Nanos, from: SocketAddr, bytes: &[u8
         };
         let number = message.request().client_sequence();
         let bytes: usize = message.payload.map(<[u8]>::len).sum();
-        lanes.consume(now, lane);
+        lanes.consume_front(now, lane, &Lent::NONE);
         let answer = AnswerHeader::new(AnswerKind::Applied, ClientSequence(number.0), Sequence(1));
         let _ = lanes.answer(lane, answer, &[&vec![1; bytes]]);
     }
     let template = DatagramHeader::new(DatagramKind::Data, GROUP, None, Leadership::default());
-    lanes.transmit(now, &mut endpoint().0, &template, 4);
+    lanes.transmit_due(now, &mut endpoint().0, &template, &Lent::NONE, 4, |_| ());
 }

@@ -1,7 +1,9 @@
 //! A cluster of real `quorate node` processes on loopback, for one test. `quorate init` creates it. It is
-//! killed and removed when the test ends, also after a failure.
+//! killed when the test ends, and its files are removed unless the test has failed.
 #![allow(dead_code)] // each test program uses a part of it
 
+#[path = "error_events.rs"]
+pub(crate) mod error_events;
 #[path = "polling.rs"]
 pub(crate) mod polling;
 #[path = "ports.rs"]
@@ -27,6 +29,8 @@ use quorate::types::{ClientSequence, Nanos, Sequence, SessionId};
 use serde_json::Value;
 use zerocopy::FromBytes;
 
+#[allow(unused_imports)] // each test program uses a part of it
+pub(crate) use self::error_events::{allow_errors, allow_forked_histories};
 use self::polling::every_ms;
 use self::ports::Ports;
 
@@ -66,16 +70,12 @@ pub(crate) const STEADY: &[&str] =
 pub(crate) const BRISK: &[&str] =
     &["timing.leader_timeout_ms=150", "timing.session_timeout_min_ms=1000"];
 
-/// A temporary directory.
+/// A temporary directory. It is kept if the test fails, and an unexpected error event in it fails the test.
 pub(crate) struct Folder(tempfile::TempDir);
 
 impl Folder {
     pub(crate) fn new() -> Self {
-        Self::below(&std::env::temp_dir())
-    }
-    pub(crate) fn below(parent: &Path) -> Self {
-        fs::create_dir_all(parent).unwrap();
-        Self(tempfile::Builder::new().prefix("quorate-group-").tempdir_in(parent).unwrap())
+        Self(temporary(&std::env::temp_dir()))
     }
     pub(crate) fn path(&self) -> &Path {
         self.0.path()
@@ -84,6 +84,22 @@ impl Folder {
         let path = self.path().join(name);
         fs::write(&path, text).unwrap();
         path
+    }
+}
+
+fn temporary(parent: &Path) -> tempfile::TempDir {
+    fs::create_dir_all(parent).unwrap();
+    tempfile::Builder::new().prefix("quorate-group-").tempdir_in(parent).unwrap()
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        let errors = error_events::unexpected(error_events::stored_below(self.path()));
+        if !errors.is_empty() || std::thread::panicking() {
+            self.0.disable_cleanup(true);
+            eprintln!("the test's files are kept in {}", self.path().display());
+        }
+        error_events::fail_on(&errors);
     }
 }
 
@@ -133,7 +149,8 @@ pub(crate) fn market_data(name: &str) -> Option<PathBuf> {
 pub(crate) struct Group {
     pub(crate) nodes: Vec<Node>,
     folder: Folder,
-    hot: Folder,
+    /// It is removed after a failure too, because it takes memory.
+    hot: tempfile::TempDir,
     /// Network namespaces in which the nodes run, if they have any.
     hosts: Vec<String>,
     ports: Ports,
@@ -164,8 +181,7 @@ impl Group {
     ) -> Self {
         let folder = Folder::new();
         let memory = Path::new(MEMORY_DIRECTORY);
-        let hot =
-            if memory.is_dir() { Folder::below(memory) } else { Folder::below(folder.path()) };
+        let hot = temporary(if memory.is_dir() { memory } else { folder.path() });
         let mut init = quorate();
         init.args(["init", "--service", service, "--dir"]);
         init.arg(folder.path().join("group"));
@@ -191,7 +207,7 @@ impl Group {
                 process: Process::default(),
             }
         };
-        let (nodes, hot) = (files.iter().map(node).collect(), Folder::below(folder.path()));
+        let (nodes, hot) = (files.iter().map(node).collect(), temporary(folder.path()));
         Self { nodes, folder, hot, hosts: Vec::new(), ports: Ports::reserve() }
     }
 
@@ -336,12 +352,8 @@ impl Group {
         self.flush_events(node);
         fs::read_to_string(self.data(node).join("events.jsonl")).unwrap_or_default()
     }
-    /// How many events with `code` a node has logged. An event may follow the action that it reports, so
-    /// this first waits for two more status replies.
+    /// How many events with `code` a node has logged.
     pub(crate) fn events_with(&self, node: usize, code: &str) -> usize {
-        if self.nodes[node].process.id().is_some() {
-            let _ = (self.status(node), self.status(node));
-        }
         let code = format!("\"code\":\"{code}\"");
         self.events(node).lines().filter(|line| line.contains(&code)).count()
     }
@@ -420,11 +432,11 @@ impl Group {
     pub(crate) fn runs(&self) -> impl Iterator<Item = usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].process.id().is_some())
     }
-    /// The status of a node, taken when the node has written all its events so far.
+    /// The status of a node after a fresh duty cycle, taken when the node has written all its events so far.
     pub(crate) fn status(&self, node: usize) -> Option<Value> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let answer = ask(&self.nodes[node].settings.node.admin_socket, "status").ok()?;
+            let answer = ask(&self.nodes[node].settings.node.admin_socket, "status fresh").ok()?;
             let status: Value = serde_json::from_str(&answer).ok()?;
             let pending =
                 |output: &str| status["event_outputs"][output]["pending"].as_u64() > Some(0);
@@ -535,6 +547,10 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         self.nodes.iter_mut().for_each(|node| node.process.kill());
+        // A test may have deleted or unmounted a node's event file.
+        let printed = |node| error_events::printed_in(&self.stderr_file(node));
+        let errors = error_events::unexpected((0..self.nodes.len()).flat_map(printed));
+        error_events::fail_on(&errors);
         // A race does not fail again on request, so a failed test shows what its nodes reported.
         for node in (0..self.nodes.len()).filter(|_| std::thread::panicking()) {
             let told = fs::read_to_string(self.stderr_file(node)).unwrap_or_default();

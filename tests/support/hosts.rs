@@ -12,6 +12,8 @@ use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 
+use crate::group::error_events;
+
 use self::namespaces::{OwnedHosts, ip};
 
 /// The namespaces, which are deleted on drop.
@@ -23,11 +25,14 @@ pub(crate) fn among_hosts(nodes: u16, test: impl FnOnce(&Hosts) + Send + 'static
         Ok(hosts) => hosts,
         Err(why) => return println!("SKIPPED: no network namespaces: {why}"),
     };
+    let allowed = error_events::allowed();
     let run = move || {
+        error_events::allow(&allowed);
         hosts.enter();
         test(&hosts);
     };
-    if let Err(panic) = thread::spawn(run).join() {
+    let name = thread::current().name().unwrap_or_default().to_owned();
+    if let Err(panic) = thread::Builder::new().name(name).spawn(run).unwrap().join() {
         std::panic::resume_unwind(panic);
     }
 }

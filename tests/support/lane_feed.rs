@@ -4,7 +4,7 @@
 //! The input is a byte of mode and a stream. Bit 0: the end that reads it. Bit 1: the first frame gets a header that is let in,
 //! with the checksum of its bytes.
 
-use quorate::control::lane::wire::{
+use quorate::control::catch_up::wire::{
     CatchUpHeader, CatchUpNodes, LANE_HEADER_BYTES, LANE_MAGIC, LANE_VERSION, ReadingEnd, decode,
     encode,
 };

@@ -104,7 +104,8 @@ impl Location {
     /// Creates `london`, its credentials, and its system `room`.
     pub(crate) fn create_london(&self) {
         let mut cert = quorate();
-        cert.args(["cert", "site", "london", "--config"]).arg(&self.group.nodes[self.node].file);
+        cert.args(["cert", "location", "london", "--config"])
+            .arg(&self.group.nodes[self.node].file);
         let output = cert.arg("--to").arg(self.group.path().join("london")).output().unwrap();
         assert!(output.status.success(), "{}", err(&output));
         self.done("system create room --location london");
@@ -142,6 +143,8 @@ impl Location {
     }
 
     pub(crate) fn start_edge(&mut self, mut program: Command) {
+        // The cluster can take over from any edge that is slow to answer.
+        crate::group::allow_errors!(LOCATION_CONFLICT);
         self.kill_edge();
         program.args(["edge", "london", "--with-parent", &std::process::id().to_string()]);
         program.args(["--nodes", &self.nodes(), "--drivers"]).arg(self.drivers("edge"));

@@ -1,17 +1,27 @@
-//! The releases, and their files in the Git history.
+//! The last release with its lists and its files in the Git history, and the fixtures of all releases.
 #![allow(dead_code)] // each test program uses a part
 
 use std::path::Path;
 use std::process::Command;
 
-/// The commit of each release, oldest first.
-pub(crate) fn commits() -> impl DoubleEndedIterator<Item = &'static str> {
-    include_str!("../compat/releases.txt").lines().filter(|line| !line.starts_with('#'))
-}
-
 /// The commit of the last release.
 pub(crate) fn last() -> &'static str {
-    commits().next_back().unwrap()
+    include_str!("../compat/last-release/commit.txt").trim_end()
+}
+
+/// The text of one of the last release's lists.
+pub(crate) fn list(name: &str) -> String {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/last-release");
+    std::fs::read_to_string(folder.join(name)).unwrap()
+}
+
+/// Unpacks `tests/compat/fixtures/RELEASE/NAME.tar.gz` into `folder`.
+pub(crate) fn unpack_fixture(release: &str, name: &str, folder: &Path) {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/fixtures");
+    let mut tar = Command::new("tar");
+    tar.current_dir(folder).args(["--extract", "--no-same-owner", "--file"]);
+    tar.arg(fixtures.join(release).join(format!("{name}.tar.gz")));
+    assert!(tar.status().unwrap().success(), "{tar:?}");
 }
 
 /// The release whose tutorials are followed: the last one, unless `QUORATE_RELEASE` names another.

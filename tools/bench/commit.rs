@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use quorate::cli::failure::Failure;
-use quorate::client::{
-    Answer, Client, ClientState, Credential, Outcome, Refusal, Request, UdpClient,
-};
+use quorate::client::raw::UdpClient;
+use quorate::client::{Answer, Client, ClientState, Credential, Outcome, Refusal, Request};
 use quorate::environment::LiveNetwork;
 use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;

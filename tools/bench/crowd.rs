@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use quorate::cli::failure::Failure;
 use quorate::client::{Credential, Outcome, Refusal};
-use quorate::frame::levels::GATEWAY_LEVEL;
 use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::limits::SESSION_IN_FLIGHT_MAX;
@@ -145,7 +144,7 @@ impl Crowd {
     }
 }
 
-/// Waits until the cluster of `node` accepts runs.
+/// Waits until a node has applied the first entry, which sets the feature level.
 pub(crate) fn wait_for_final_level(
     status: impl Fn() -> Result<Option<Value>, Failure>,
     stop: &AtomicBool,
@@ -158,10 +157,8 @@ pub(crate) fn wait_for_final_level(
     Ok(())
 }
 
-/// A new cluster raises its feature level after the first election. Another release (`--program`) may never reach ours.
 fn has_final_level(status: &Value) -> bool {
-    status["words"]["feature_level"].as_u64() >= Some(GATEWAY_LEVEL)
-        || status["version"] != env!("CARGO_PKG_VERSION")
+    status["words"]["feature_level"].as_u64() >= Some(1)
 }
 
 fn keep_waiting(

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use quorate::cli::failure::Failure;
-use quorate::control::constants::GroupConstants;
+use quorate::control::admission::GroupConstants;
 use quorate::control::message::{Envelope, Message};
 use quorate::runtime::config::Settings;
 use quorate::stream::auth::authenticator::Authenticator;

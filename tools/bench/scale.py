@@ -23,6 +23,8 @@ MIB = 1024 * 1024
 PATIENCE_S = 900
 # The follower that is measured, restarted and replaced.
 MEASURED = 2
+# How long the idle cluster is measured.
+REST_S = 3
 
 
 class Cluster:
@@ -109,6 +111,20 @@ class Cluster:
         task = next(named) if name else tasks / str(pid)
         faults = int((task / "stat").read_text().rsplit(")", 1)[1].split()[7])
         return int((task / "schedstat").read_text().split()[0]) / 1e9, faults
+
+    def shares_at_rest(self) -> list[float]:
+        """The share of a CPU that each node takes without clients."""
+
+        def cpu_s(pid: int) -> float:
+            threads = Path(f"/proc/{pid}/task").iterdir()
+            return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads) / 1e9
+
+        # The work that follows the last command ends first.
+        time.sleep(1)
+        before = {process.pid: cpu_s(process.pid) for process in self.nodes.values()}
+        began = time.monotonic()
+        time.sleep(REST_S)
+        return [(cpu_s(pid) - used_s) / (time.monotonic() - began) for pid, used_s in before.items()]
 
     def open_accounts(self, accounts: Iterable[int]) -> None:
         with tempfile.TemporaryFile("w+", dir=self.folder) as lines:
@@ -203,6 +219,7 @@ def benchmark(cluster: Cluster, sizes: list[int]) -> int:
     # With little log retained, a new member has to start from a snapshot.
     cluster.create("retention.size_bytes=16MiB")
     cluster.open_accounts([0])
+    shares = cluster.shares_at_rest()
     term, empty_bytes, columns = cluster.term(), cluster.memory(MEASURED), []
     for first, size in pairwise([1, *sizes]):
         columns.append(measure(cluster, first, size, empty_bytes))
@@ -217,6 +234,7 @@ def benchmark(cluster: Cluster, sizes: list[int]) -> int:
 
     for row in columns[0]:
         print(f"{row:<40}" + "".join(f"{column[row]:>12}" for column in columns))
+    print("CPU of each idle node: " + ", ".join(f"{share:.2%}" for share in shares))
     source = "a snapshot" if cluster.status(3)["snapshot"]["newest"] else "the log"
     print(f"replacing a node: {replaced_s:.1f} s, from {source}")
     for node, (ms, step) in cluster.longest.items():

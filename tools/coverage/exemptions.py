@@ -7,7 +7,7 @@ from pathlib import Path
 
 # These kinds are the simulator's own gaps, so their lines still count against it.
 GAPS = ["not-yet", "rare"]
-KINDS = ["text", "tool", "runtime", "compat", "service", *GAPS]
+KINDS = ["text", "tool", "runtime", "service", *GAPS]
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@
 use core::fmt::{Debug, Write};
 use core::mem::offset_of;
 
-use quorate::control::constants::GroupConstants;
+use quorate::control::admission::GroupConstants;
 use quorate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, Envelope};
 use quorate::frame::locations::RecordHead;
 use quorate::frame::members::{ListedMember, MemberAddress};

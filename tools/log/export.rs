@@ -218,16 +218,12 @@ fn csv_line(out: &mut dyn Write, details: Fields, entry: &Entry<'_>) -> io::Resu
         format!("{:08x}", header.chain().0),
         optional(session_of(found)),
         optional(client_sequence_of(found)),
-        quoted(&escape::cell(&detail.join(" "))),
+        escape::cell(&detail.join(" ")),
         hex(found.payload),
     ];
-    writeln!(out, "{}", cells.join(","))
-}
-
-/// Quotes an escaped cell as RFC 4180 requires.
-fn quoted(text: &str) -> String {
-    if text.contains(['"', ',']) {
-        return format!("\"{}\"", text.replace('"', "\"\""));
-    }
-    text.to_owned()
+    // A writer on `out` itself would flush it after each row.
+    let mut row = csv::Writer::from_writer(Vec::new());
+    row.write_record(cells)?;
+    row.flush()?;
+    out.write_all(row.get_ref())
 }

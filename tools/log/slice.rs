@@ -20,6 +20,7 @@ use quorate::text::counted;
 use quorate::text::escape;
 use quorate::types::{CutEpoch, Generation, Position};
 use quorate_inspect::log::schema::{Recorded, beside};
+use quorate_io::disk::allocation::allocate_as_written;
 use quorate_io::disk::files::{is_on_volume_of, lock_holder};
 use quorate_io::disk::unfinished::UnfinishedPath;
 use quorate_io::memory::hot_tier::free_bytes;
@@ -206,6 +207,7 @@ fn copy(
     };
     let (from, to) = (piece.before.position, piece.end.position);
     let mut file = File::create(path)?;
+    allocate_as_written(&file);
     file.write_all(&header.encode())?;
     let mut buffer = vec![0; PIECE_BYTES as usize];
     let mut at = from;

@@ -1,6 +1,4 @@
 //! Turns requests into lines and answers into JSON, and back.
-//!
-//! Released nodes send most refusals only as text, so `decode` recognises them by their wording.
 
 use core::fmt;
 use core::str::FromStr;
@@ -198,7 +196,6 @@ pub fn encode_refusal(refusal: &Refusal) -> Value {
         Refusal::Invalid(_) => ("invalid", None),
         Refusal::Declined(_) => ("declined", None),
         Refusal::NotLeader => ("not_leader", None),
-        Refusal::OnlyLeaderAuthorizes => ("only_leader_authorizes", None),
         Refusal::NoAnswer(node) => ("no_answer", Some(node)),
         Refusal::AlwaysFollows(node) => ("always_follows", Some(node)),
         Refusal::NoQuorum
@@ -219,10 +216,7 @@ fn with_flags(refusal: &Refusal) -> Value {
         Refusal::UnknownCommand(_) | Refusal::Invalid(_) | Refusal::NoAnswer(_) => {
             json!({"error": error})
         }
-        Refusal::Declined(_)
-        | Refusal::AlwaysFollows(_)
-        | Refusal::NotLeader
-        | Refusal::OnlyLeaderAuthorizes => {
+        Refusal::Declined(_) | Refusal::AlwaysFollows(_) | Refusal::NotLeader => {
             json!({"error": error, "refused": true})
         }
         Refusal::NoQuorum => json!({"error": error, "refused": true, "no_quorum": true}),
@@ -252,57 +246,18 @@ pub fn decode(answer: Value) -> Reply<Value> {
         Refusal::CannotFinalize { why, is_temporary }
     } else if let Some(not_run) = flag("not_run") {
         Refusal::Unavailable { why, may_have_run: !not_run }
-    } else if let Some(code) = answer["refusal"].as_str() {
+    } else {
+        let code = answer["refusal"].as_str().unwrap_or_default();
         let node = answer["refusal_node"].as_u64().and_then(|node| node.try_into().ok());
         match (code, node.map(NodeId)) {
             ("unknown_command", _) => Refusal::UnknownCommand(why),
             ("not_leader", _) => Refusal::NotLeader,
-            ("only_leader_authorizes", _) => Refusal::OnlyLeaderAuthorizes,
             ("no_answer", Some(node)) => Refusal::NoAnswer(node),
             ("always_follows", Some(node)) => Refusal::AlwaysFollows(node),
             _ if is_declined => Refusal::Declined(why),
             _ => Refusal::Invalid(why),
         }
-    } else {
-        decode_wording(why, is_declined)
     })
-}
-
-/// Releases before 0.1.7 send no code. These are their words, which cannot change any more.
-fn decode_wording(why: String, is_declined: bool) -> Refusal {
-    const NOT_LEADER: &str = "this node does not lead";
-    const AUTHORIZES: &str =
-        "below feature level 4 only the leader can authorize this command, and ";
-    const FOLLOWS: &str = " runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader";
-    let node_that = |ending: &str| {
-        let number = why.strip_prefix("node ")?.strip_suffix(ending)?;
-        number.parse().ok().map(NodeId)
-    };
-    // Release 0.1.0 has two wordings of its own for a command that it lacks.
-    let is_unknown = why.starts_with("unknown command ")
-        || why.starts_with("unknown order ")
-        || why.ends_with("\" is not passed on");
-    if why == NOT_LEADER {
-        Refusal::NotLeader
-    } else if why.strip_prefix(AUTHORIZES) == Some(NOT_LEADER) {
-        Refusal::OnlyLeaderAuthorizes
-    } else if let Some(node) = node_that(FOLLOWS) {
-        Refusal::AlwaysFollows(node)
-    } else if is_declined {
-        Refusal::Declined(why)
-    } else if let Some(node) = node_that(" did not answer") {
-        Refusal::NoAnswer(node)
-    } else if is_unknown {
-        Refusal::UnknownCommand(why)
-    } else {
-        Refusal::Invalid(why)
-    }
-}
-
-/// Whether the text of an error says that the node is not the leader, and leaves open which node is.
-/// Only the released function `with_the_leader`, which gets nothing but the text, needs this.
-pub(crate) fn lacks_leader(text: &str) -> bool {
-    text.contains("does not lead") && text != Refusal::NoQuorum.to_string()
 }
 
 /// The text of an answer that is a [`Refusal`].

@@ -176,9 +176,6 @@ pub struct EdgeStatus {
     /// The cluster's token, while it runs the modules.
     pub group_acts_with: Option<String>,
     pub log: Option<LogProgress>,
-    /// The connected edge runs a release without module settings.
-    #[serde(skip_serializing_if = "core::ops::Not::not")]
-    pub ignores_settings: bool,
 }
 
 /// The end of an edge's log copy, and of the leader's log at the same time.

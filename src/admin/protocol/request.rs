@@ -96,6 +96,8 @@ requests! {
     AwaitStop = "status stopping", View, Any;
     /// The status. It also lets the node exit after `AwaitStop`.
     ConfirmStop = "status stopped", View, Any;
+    /// The status after a duty cycle that began after the request. Only the admin socket waits for one.
+    FreshStatus = "status fresh", View, Local;
     Status = "status", View, Any;
     Members = "members", View, Any;
     Group = "group", View, Local;

@@ -113,7 +113,6 @@ pub enum Refusal {
     /// The request is valid, but the node declines it.
     #[error("{0}")]
     Declined(String),
-    /// Released programs look for these words, and then append the leader's id.
     #[error("this node does not lead")]
     NotLeader,
     /// The node is not the leader, and hears none.
@@ -122,11 +121,6 @@ pub enum Refusal {
          voters follow. Try again if an election is under way, or check `quorate status --cluster`"
     )]
     NoQuorum,
-    #[error(
-        "below feature level 4 only the leader can authorize this command, and {}",
-        Self::NotLeader
-    )]
-    OnlyLeaderAuthorizes,
     /// The request was forwarded to this node, and may have run there.
     #[error("node {0} did not answer")]
     NoAnswer(NodeId),
@@ -167,7 +161,7 @@ objects! {
     Exported { text: Option<String> }
     /// The status reports this number when the snapshot, or the probe of the disk, is done.
     Queued { request: u64 }
-    /// The numbers of the keys. Release 0.1.0 does not report `encryption`.
+    /// The numbers of the keys.
     KeysInUse {
         group: Vec<u8>, client: Vec<u8>, certificate_until: Option<String>,
         encryption: Option<String>
@@ -192,7 +186,7 @@ objects! {
 #[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct RestartCheck {
     pub passed: bool,
-    /// The next program can pass requests for restarts to other members.
+    /// Always true after a check. The command line of release 0.1.8 requires this key.
     pub forwards: bool,
     /// The next program is the build that the node runs.
     #[serde(default)]

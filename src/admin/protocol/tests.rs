@@ -187,14 +187,9 @@ fn every_refusal_has_its_released_json() {
         ),
     ] {
         let mut encoded = encode_refusal(&refusal);
+        assert_eq!(decode(encoded.clone()), Err(refusal));
         encoded.as_object_mut().unwrap().retain(|key, _| !key.starts_with("refusal"));
         assert_eq!(encoded, json);
-        assert_eq!(decode(json), Err(refusal));
-    }
-    // Released programs retry, or name the leader, if they find these words.
-    for refusal in [Refusal::NoQuorum, Refusal::OnlyLeaderAuthorizes] {
-        assert!(refusal.to_string().contains("this node does not lead"));
-        assert_eq!(decode(encode_refusal(&refusal)), Err(refusal));
     }
 }
 
@@ -203,7 +198,6 @@ fn wording_does_not_change_the_kind_of_a_refusal() {
     for refusal in [
         Refusal::NotLeader,
         Refusal::NoQuorum,
-        Refusal::OnlyLeaderAuthorizes,
         Refusal::NoAnswer(NodeId(2)),
         Refusal::AlwaysFollows(NodeId(2)),
         Refusal::UnknownCommand("reworded".to_owned()),
@@ -212,20 +206,10 @@ fn wording_does_not_change_the_kind_of_a_refusal() {
         answer["error"] = "reworded".into();
         assert_eq!(decode(answer), Err(refusal));
     }
+    let without_code = json!({"error": Refusal::NotLeader.to_string()});
+    assert_eq!(decode(without_code), Err(Refusal::invalid(Refusal::NotLeader)));
     for refusal in [Refusal::invalid("unknown command x"), Refusal::declined(Refusal::NotLeader)] {
         assert_eq!(decode(encode_refusal(&refusal)), Err(refusal));
-    }
-}
-
-#[test]
-fn unknown_command_is_recognised_in_the_wording_of_each_release() {
-    let own = "sing".parse::<Request>().unwrap_err().to_string();
-    for text in [&own, "unknown order \"group\"; there are status", "\"upgrade\" is not passed on"]
-    {
-        assert!(
-            matches!(decode(json!({"error": text})), Err(Refusal::UnknownCommand(_))),
-            "{text}"
-        );
     }
 }
 

@@ -14,9 +14,6 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::link::{Cell, Layout, STAGES_TABLE, Table};
 use quorate_base::text::escape;
 
-#[doc(hidden)]
-pub use self::CountersError as Trouble;
-
 /// The refresh interval of a watched display.
 const WATCH: Duration = Duration::from_secs(1);
 /// Gauges and other values that are not running totals, and so have no rate.
@@ -77,6 +74,8 @@ pub fn describe(layout: &Layout, values: &[u64]) -> Map<String, Value> {
     for table in layout.tables().iter().filter(|table| table.name != STAGES_TABLE) {
         all.insert(table.name.clone(), rows(table, values, &words));
     }
+    // The manual names this table, which never has a row.
+    all.insert("old_clients".into(), Value::Array(Vec::new()));
     all.insert(STAGES_TABLE.into(), summary(layout, values));
     for (name, word) in [("started", "started"), ("last_alive", "time")] {
         let time = words.get(word).and_then(Value::as_u64).filter(|&ns| ns > 0).map(time);

@@ -428,11 +428,6 @@ events! {
         "location {location:?}: {verdict}";
     edge_rejected(location: RecordId, from: IpAddr; claim: &str, why: &str) => EDGE_REJECTED
         "rejected {from}, claiming to be {claim} of location {location:?}: {why}";
-    edge_ignores_settings(location: RecordId; warning: &str) => EDGE_IGNORES_SETTINGS "{warning}";
-    edge_may_not_read_runs(location: RecordId) => EDGE_MAY_NOT_READ_RUNS
-        "the edge of location {location:?} runs a release before 0.1.3, and this leader packs \
-         commands into runs. An edge before 0.1.2 stops copying the log at the first run, and one of \
-         0.1.2 at the first run of several sessions; upgrade the edge";
     module_report(; text: &str) => MODULE_REPORT "{text}";
     modules_failing(location: &str, modules: u32; text: &str) => MODULES_FAILING "{text}";
     module_warning(; text: &str) => MODULE_REPORT as Warning "{text}";

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_control::event_code::{EventCode, Severity};
+use quorate_control::event::code::{EventCode, Severity};
 
 /// Something that happened on a node. It displays as the line that the node writes to stderr.
 #[derive(Clone, PartialEq, Eq, Debug)]

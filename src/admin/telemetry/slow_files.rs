@@ -36,7 +36,7 @@ const MS: u64 = Nanos::MILLISECOND;
 const RECORDS_MAX: u64 = 10_000;
 const RECORD_BYTES: usize = size_of::<SlowRecord>();
 const BATCH_VERSION: u16 = 1;
-/// A hold has the size of a batch, so that release 0.1.5 can skip it in the answer of a node.
+/// A hold has the size of a batch.
 const HOLD_VERSION: u16 = 2;
 
 const _: () = assert!(RECORD_BYTES == 208 && cfg!(target_endian = "little"));

@@ -76,13 +76,9 @@ pub(super) fn visible(command: &Command) -> impl Iterator<Item = &Command> {
 
 /// Wraps text that starts at column `indent`.
 fn wrap(text: &str, indent: usize) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split_whitespace() {
-        match lines.last_mut() {
-            Some(line) if indent + line.len() + word.len() < WIDTH => line.extend([" ", word]),
-            _ => lines.push(word.to_owned()),
-        }
-    }
+    let options = textwrap::Options::new(WIDTH.saturating_sub(indent));
+    let options = options.word_splitter(textwrap::WordSplitter::NoHyphenation);
+    let lines = textwrap::wrap(text, options);
     lines.join(&format!("\n{:indent$}", ""))
 }
 

@@ -6,6 +6,9 @@ pub mod help;
 #[cfg(feature = "main")]
 mod reference;
 #[cfg(feature = "main")]
+#[doc(hidden)]
+pub mod table;
+#[cfg(feature = "main")]
 mod version;
 
 use core::fmt::Display;
@@ -18,7 +21,7 @@ use std::time::Instant;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate_base::text::escape;
-use quorate_control::event_code::Severity;
+use quorate_control::event::code::Severity;
 use quorate_io::process::screen::rows;
 
 #[cfg(feature = "main")]

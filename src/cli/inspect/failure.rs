@@ -12,7 +12,7 @@ use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::text::escape;
 use quorate_io::disk::files::DiskError;
 use quorate_runtime::NodeError;
-use quorate_runtime::node::survivor::ForcedRecoveryError;
+use quorate_runtime::node::recovery::force_new_cluster::ForcedRecoveryError;
 use quorate_sdk::config::ConfigErrors;
 
 /// The result of a subcommand's `run`. `Ok` holds the exit code.

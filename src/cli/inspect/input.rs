@@ -344,12 +344,17 @@ impl<R: Read> Parser<R> {
             return format.parsed(name, parsed);
         }
         let invalid = |error: FileError| Step::Invalid(format!("{name}: {error}"));
-        let next = lines.next_line().map_err(|error| match error {
-            ReadError::LineTooLong { .. } if orders.is_none() => {
-                Failure::new(format.too_long_code, format_args!("{name}: {error}"))
+        let next = match lines.next_line() {
+            Ok(next) => next,
+            // A JSON message can span lines, and would mean something else without one of them.
+            Err(error @ ReadError::Encoding { .. }) if json.is_none() => {
+                return Ok(Step::Invalid(format!("{name}: {error}")));
             }
-            _ => Failure::usage(format_args!("{name}: {error}")),
-        })?;
+            Err(error @ ReadError::LineTooLong { .. }) if orders.is_none() => {
+                return Err(Failure::new(format.too_long_code, format_args!("{name}: {error}")));
+            }
+            Err(error) => return Err(Failure::usage(format_args!("{name}: {error}"))),
+        };
         if let Some(json) = json {
             let Some((line, text)) = next else {
                 json.finish();

@@ -24,8 +24,8 @@ use quorate_admin::terminal::own_version;
 use quorate_data::node::service_events::NewHandler;
 use quorate_data::program::Program;
 use quorate_data::{
-    backup, client::query, client::schema, client::send, demo, program, recovery::set_aside,
-    replay, restore, streams::subscribe, streams::tail,
+    backup, client::query, client::schema, client::send, demo, program, replay, streams::subscribe,
+    streams::tail,
 };
 use quorate_inspect::codec::Codec;
 use quorate_machine::service::Service;
@@ -102,10 +102,6 @@ enum Command {
     Query(query::Args),
     Snapshot(snapshot::Args),
     Backup(backup::Args),
-    #[command(hide = true)]
-    Restore(restore::Args),
-    #[command(hide = true)]
-    SetAside(set_aside::Args),
     Recover(recover::Args),
     Rejoin(rejoin::Args),
     Calls(calls::Args),
@@ -225,8 +221,6 @@ fn run(
         Command::Schema(args) => schema::run(&args, own_service()),
         Command::Snapshot(args) => snapshot::run(&args),
         Command::Backup(args) => backup::run(&args, program),
-        Command::Restore(args) => restore::run(&args, program),
-        Command::SetAside(args) => set_aside::run(&args, program),
         Command::Rejoin(args) => rejoin::run(&args, program),
         Command::Recover(args) => recover::run(&args, program),
         Command::Drill(args) => drill::run(&args, program),

@@ -153,11 +153,8 @@ impl LogFetcher {
             if state.is_some() && core::mem::replace(&mut self.reported, state) != state {
                 texts.push(if yields_state {
                     format!("the log copy is up to date at position {come}")
-                } else if self.snapshots.is_some() {
-                    "the log copy yields no state until a snapshot has arrived".to_owned()
                 } else {
-                    "the log copy yields no state; the cluster sends snapshots from feature level 7"
-                        .to_owned()
+                    "the log copy yields no state until a snapshot has arrived".to_owned()
                 });
             }
         }

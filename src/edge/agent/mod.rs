@@ -145,23 +145,12 @@ struct EdgeAgent<'a> {
 /// same location has replaced this one.
 pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(), String> {
     let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
-    run_edge_with_nodes(options, nodes.collect(), tell)
+    run_plain_edge(options, nodes.collect(), tell).map_err(|error| error.to_string())
 }
 
-/// As [`run_edge`], with `nodes` in place of [`EdgeOptions::nodes`]. DNS names among them are
-/// resolved in the background whenever the edge is not connected.
-///
-/// # Errors
-/// As [`run_edge`].
-pub fn run_edge_with_nodes(
-    options: &EdgeOptions,
-    nodes: Vec<(NodeId, Endpoint)>,
-    tell: &mut dyn FnMut(&str),
-) -> Result<(), String> {
-    run_plain_edge(options, nodes, tell).map_err(|error| error.to_string())
-}
-
-/// As [`run_edge_with_nodes`]. The error is `AlreadyExists` if a newer edge has replaced this one.
+/// As [`run_edge`], with `nodes` in place of [`EdgeOptions::nodes`]. DNS names among them are resolved
+/// in the background whenever the edge is not connected.
+/// The error is `AlreadyExists` if a newer edge has replaced this one.
 #[doc(hidden)]
 pub fn run_plain_edge(
     options: &EdgeOptions,

@@ -166,7 +166,7 @@ impl LocationCaller {
     /// The number of a location's modules that keep failing. `None` if no side has reported it.
     ///
     /// # Errors
-    /// The leader does not respond, or runs a release before 0.1.6.
+    /// The leader does not respond.
     pub fn failing_modules(&self, location: &str) -> Result<Option<u16>, LocationError> {
         let answer = self.ask(&Request::Edges(Some(location.into())), Route::Leader)?;
         Ok(view::<Edges>(&answer).failing_modules.remove(location))

@@ -37,7 +37,7 @@ pub struct ClientOptions {
     /// The address on which the edge serves clients.
     pub edge: SocketAddr,
     /// Each node's ID and `edge.listen` address.
-    pub nodes: Vec<(NodeId, SocketAddr)>,
+    pub nodes: Vec<(NodeId, Endpoint)>,
 }
 
 /// The keys of a client's TOML file.
@@ -98,20 +98,6 @@ fn nodes_of(text: &str) -> Option<Vec<(NodeId, Endpoint)>> {
 /// # Errors
 /// An input file is unusable, or `to` exists or cannot be written.
 pub fn make_client(options: &ClientOptions, to: &Path) -> Result<(), String> {
-    let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
-    make_client_with_nodes(options, &nodes.collect::<Vec<_>>(), to)
-}
-
-/// As [`make_client`], with `nodes`, which may have DNS names, in place of
-/// [`ClientOptions::nodes`].
-///
-/// # Errors
-/// As [`make_client`].
-pub fn make_client_with_nodes(
-    options: &ClientOptions,
-    nodes: &[(NodeId, Endpoint)],
-    to: &Path,
-) -> Result<(), String> {
     let named =
         |path: &Path, error: &dyn ToString| format!("{}: {}", path.display(), error.to_string());
     let location = LocationSecret::read(&options.secret)?;
@@ -135,7 +121,7 @@ pub fn make_client_with_nodes(
         until_s: hello.until_s,
         changes: hello.changes,
         edge: options.edge,
-        nodes: nodes_text(nodes),
+        nodes: nodes_text(&options.nodes),
         secret: hex::encode(own.seed()),
         key: hex::encode(location.public()),
         voucher: hex::encode(location.sign(SignaturePurpose::Voucher, &hello.vouched())),
@@ -279,7 +265,6 @@ mod tests {
         let authority = Authority::new(GroupId(7)).expect("an authority").text();
         let group = format!("group {:016x}\n", 7);
         fs::write(at("trust"), group + &authority).expect("it may write");
-        let nodes = nodes_of("0=10.0.0.1:7500,1=b.example:7500").expect("two nodes");
         let options = ClientOptions {
             location: RecordId::new("london").expect("short"),
             name: RecordId::new("panel-1").expect("short"),
@@ -288,9 +273,9 @@ mod tests {
             secret: at("secret"),
             trust: at("trust"),
             edge: "10.0.0.5:7600".parse().expect("an address"),
-            nodes: Vec::new(),
+            nodes: nodes_of("0=10.0.0.1:7500,1=b.example:7500").expect("two nodes"),
         };
-        make_client_with_nodes(&options, &nodes, &at("panel")).expect("all is there");
+        make_client(&options, &at("panel")).expect("all is there");
         assert!(make_client(&options, &at("panel")).is_err(), "there is one");
         let mut client = ClientFile::read(&at("panel")).expect("it was just written");
         let key = bytes(&key).expect("a key");
@@ -316,7 +301,11 @@ mod tests {
         for torn in [&b"torn"[..], b"group \xff\xfe"] {
             fs::write(at("panel.last"), torn).expect("it is ours");
             let again = ClientFile::read(&at("panel")).expect("it is there").places;
-            assert_eq!((again.edge, again.nodes), (options.edge, nodes.clone()), "as it was made");
+            assert_eq!(
+                (again.edge, again.nodes),
+                (options.edge, options.nodes.clone()),
+                "as it was made"
+            );
         }
     }
 }

@@ -38,13 +38,6 @@ fn belonging(
     of_it.map(|kept| kept.record)
 }
 
-fn old_edge_text(location: &RecordId) -> String {
-    format!(
-        "the edge of location {location:?} runs an older release and ignores module settings; \
-         upgrade it"
-    )
-}
-
 impl LocationHandler {
     /// The ID of the location in a slot of the record table. Empty for the systems that have none.
     fn location_at(&self, place: usize) -> Option<RecordId> {
@@ -198,9 +191,9 @@ impl LocationHandler {
     }
 
     /// Passes changed records to the connected edges and to the local supervisor.
-    pub fn spread(&mut self, now: Nanos, events: &mut EventSink) {
+    pub fn spread(&mut self, now: Nanos) {
         for (link, id) in self.masters.linked().collect::<Vec<_>>() {
-            self.tell_edge(link, &id, events);
+            self.tell_edge(link, &id);
         }
         let driven: Vec<_> = self.driven.1.values().cloned().collect();
         for before in driven {
@@ -218,51 +211,23 @@ impl LocationHandler {
     }
 
     /// Sends an edge its location's records, if they have changed since they were last sent.
-    pub(crate) fn tell_edge(&mut self, link: LinkId, id: &RecordId, events: &mut EventSink) {
+    pub(crate) fn tell_edge(&mut self, link: LinkId, id: &RecordId) {
         let records = records_of(&self.known, id);
-        let before = self.reported.get(&link);
-        if before == Some(&records) {
+        if self.reported.get(&link) == Some(&records) {
             return;
         }
-        let mut readable = records.clone();
-        if self.ignores_settings(link) {
-            let any_settings =
-                |all: &Vec<Record>| all.iter().any(|one| one.module_settings().is_some());
-            if any_settings(&records) && !before.is_some_and(any_settings) {
-                events.edge_ignores_settings(*id, &old_edge_text(id));
-            }
-            readable = records.iter().map(Record::without_module_settings).collect();
-        }
-        if !self.reporting.contains_key(&link) {
-            readable = readable.iter().map(|record| record.with_reload_id(0)).collect();
-        }
-        let order = ListenerCommand::Tell(link, readable);
+        let order = ListenerCommand::Tell(link, records.clone());
         if self.listener.as_ref().is_some_and(|listener| listener.order(order)) {
             self.reported.insert(link, records);
         }
-    }
-
-    /// Whether the connected edge of a location runs a release without module settings.
-    pub(super) fn has_old_edge(&self, id: &RecordId) -> bool {
-        self.masters.linked().any(|(link, of)| of == *id && self.ignores_settings(link))
-    }
-
-    /// A warning for the operator if `record` has settings that its edge would ignore.
-    pub(super) fn settings_warning(&self, record: &Record) -> Option<String> {
-        let (_, system) = record.module_settings().and(record.owner())?;
-        let (_, id) = self.known.find(RecordKind::System, &system)?.record.owner()?;
-        self.has_old_edge(&id).then(|| old_edge_text(&id))
     }
 
     /// Drops what is known about a closed connection to an edge.
     pub(super) fn forget_link(&mut self, link: LinkId) {
         self.reported.remove(&link);
         self.copied.remove(&link);
-        self.awaiting_snapshots.retain(|other| *other != link);
-        self.awaiting_counts.retain(|other| *other != link);
+        self.uninvited.retain(|other| *other != link);
         self.edge_counts.remove(&link);
-        self.old_edges.remove(&link);
-        self.reporting.remove(&link);
         self.trusted.remove(&link);
         self.tasks.broken(link);
     }

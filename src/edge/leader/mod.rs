@@ -10,7 +10,7 @@ pub(crate) mod local_modules;
 pub mod log_server;
 pub(crate) mod module_changes;
 pub(crate) mod ownership;
-mod releases;
+mod presence;
 mod reports;
 mod state;
 pub(crate) mod tasks;
@@ -31,7 +31,6 @@ use crate::net::secret::random_id;
 use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
-use quorate_base::frame::levels::{Capability, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::{
     Body, Kept, Ordered, Record, RecordError, RecordId, RecordKind, is_id,
 };
@@ -71,10 +70,6 @@ enum CommandError {
     Id(String),
     #[error("the command needs a non-zero `order` ID")]
     NoOrderId,
-    #[error(
-        "module settings need feature level {MODULE_SETTINGS_LEVEL}; upgrade and start every member"
-    )]
-    FeatureLevel,
     #[error("{}", Refusal::NotLeader)]
     NotLeader,
     #[error("{0} {1:?} does not exist")]
@@ -109,7 +104,6 @@ impl LocationHandler {
         Self {
             has_unassigned: unassigned::exist(&known),
             unassigned_token: None,
-            old_edges: BTreeMap::new(),
             trusted: BTreeMap::new(),
             known,
             masters: ClusterLocations::default(),
@@ -117,9 +111,7 @@ impl LocationHandler {
             supervisor: None,
             driven: (0, BTreeMap::new()),
             missing_code: Vec::new(),
-            awaiting_snapshots: Vec::new(),
-            reporting: BTreeMap::new(),
-            awaiting_counts: Vec::new(),
+            uninvited: Vec::new(),
             edge_counts: BTreeMap::new(),
             failing_here: BTreeMap::new(),
             tasks: Tasks::default(),
@@ -294,20 +286,10 @@ impl LocationHandler {
         match self.decide(order, who, core.leads) {
             Ok(Outcome::Wish(id, request)) => self.want(now, &id, request, who),
             Ok(Outcome::Done(entry)) => Ok(Response::LocationChanged(entry)),
-            Ok(Outcome::Wanted(record, _))
-                if record.module_settings().is_some()
-                    && core.feature_level < MODULE_SETTINGS_LEVEL =>
-            {
-                Err(Refusal::declined(CommandError::FeatureLevel))
-            }
-            Ok(Outcome::Wanted(mut record, mut warnings)) => {
-                // The key is outside `set`, so that an older leader ignores it.
-                if order["reload"] == true
-                    && Capability::EdgeReports.is_enabled_at(core.feature_level)
-                {
+            Ok(Outcome::Wanted(mut record, warnings)) => {
+                if order["reload"] == true {
                     *record = record.with_reload_id(next_reload_id(record.reload_id()));
                 }
-                warnings.extend(self.settings_warning(&record));
                 // The core takes one record at a time. The caller repeats a change that it drops.
                 core.propose(&record);
                 Ok(Response::LocationProposed { warnings })
@@ -342,7 +324,7 @@ impl LocationHandler {
         if changed {
             self.has_unassigned = unassigned::exist(&self.known);
             self.prepare_code();
-            self.spread(now, events);
+            self.spread(now);
             self.drive_unassigned(now, events);
             // A pending change may have committed, and its client may have more to send.
             self.changes.iter_mut().for_each(|one| one.next = now);

@@ -91,7 +91,7 @@ impl LocationHandler {
     }
 
     /// Handles events from the edge listener.
-    fn poll_edges(&mut self, now: Nanos, feature_level: u64, events: &mut EventSink) {
+    fn poll_edges(&mut self, now: Nanos, events: &mut EventSink) {
         while let Some(news) =
             self.listener.as_ref().and_then(|listener| listener.news.try_recv().ok())
         {
@@ -109,7 +109,7 @@ impl LocationHandler {
                         if self.is_revoked(&id, &name) { Vec::new() } else { self.keys_of(&id) };
                     self.order(ListenerCommand::Admit(link, keys, self.panel_view(now, &id)));
                 }
-                ListenerEvent::Connected(link, id, life, level, trusted) => {
+                ListenerEvent::Connected(link, id, life, trusted) => {
                     let leadership = self.masters.incarnation();
                     if let Some(leadership) = leadership
                         && self.masters.connected(now, &id, link, life)
@@ -117,10 +117,11 @@ impl LocationHandler {
                         // The window is not checked while the edge is away, and its first message
                         // is next.
                         self.look_at_window(now, &id);
-                        self.record_release(link, level);
+                        self.masters.expect_reports(link);
                         self.trusted.extend(trusted.map(|authority| (link, authority)));
-                        self.tell_edge(link, &id, events);
-                        self.invite_reports(feature_level);
+                        self.tell_edge(link, &id);
+                        self.uninvited.push(link);
+                        self.invite_edges();
                         self.tasks.connected(link, id, life, leadership);
                     } else {
                         self.order(ListenerCommand::Turn(link));
@@ -206,7 +207,6 @@ impl LocationHandler {
             silent_ms: live.silent_ns / Nanos::MILLISECOND,
             group_acts_with: live.token.map(|token| token.to_string()),
             log: copied.map(|[to, end]| LogProgress { to: to.0, end: end.0 }),
-            ignores_settings: self.has_old_edge(id),
         })
     }
 
@@ -273,11 +273,10 @@ impl LocationHandler {
 
     fn serve_locations(&mut self, now: Nanos, core: CorePort<'_>, events: &mut EventSink) {
         self.drive_unassigned(now, events);
-        self.poll_edges(now, core.feature_level, events);
+        self.poll_edges(now, events);
         self.look_at_changes(now, core, events);
         self.keep_places(now, core);
-        self.announce_snapshots(core.feature_level);
-        self.invite_reports(core.feature_level);
+        self.invite_edges();
         self.poll_supervisor(now, events);
         self.look_at_windows(now);
         self.look_at_tasks(now);

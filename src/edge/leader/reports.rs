@@ -8,28 +8,16 @@ use crate::net::listener::ListenerCommand;
 use quorate_admin::protocol::edges::{Edge, Edges, ReportedCode, failing_text};
 use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::telemetry::event_sink::EventSink;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::locations::Kept;
 use quorate_base::types::Position;
 use quorate_handoff::{CheckoutState, EdgeReport, LinkId, ModuleCounts};
 use quorate_io::clock::SystemClock;
 
 impl LocationHandler {
-    /// Asks the edges that can report to do so, once the cluster's feature level allows that.
-    pub(super) fn invite_reports(&mut self, level: u64) {
-        if let Some(listener) = &self.listener
-            && Capability::EdgeReports.is_enabled_at(level)
-        {
-            for (link, is_invited) in
-                self.reporting.iter_mut().filter(|(_, is_invited)| !**is_invited)
-            {
-                self.masters.expect_reports(*link);
-                *is_invited = listener.order(ListenerCommand::Invite(*link));
-            }
-            if Capability::ModuleCounts.is_enabled_at(level) {
-                self.awaiting_counts
-                    .retain(|link| !listener.order(ListenerCommand::InviteCounts(*link)));
-            }
+    /// Invites the edges that have just connected.
+    pub(super) fn invite_edges(&mut self) {
+        if let Some(listener) = &self.listener {
+            self.uninvited.retain(|link| !listener.order(ListenerCommand::Invite(*link)));
         }
     }
 
@@ -100,7 +88,7 @@ impl LocationHandler {
             return None;
         }
         let report = self.masters.report(place);
-        // An edge that cannot report shows its position by what it asks for.
+        // Until its first report, an edge shows its position by what it asks for.
         let requested = link.and_then(|link| self.copied.get(&link)).map(|[to, _]| *to);
         let copied = report.map_or(requested, |report| report.copied);
         let certificate = report.and_then(|report| report.certificate.as_ref());

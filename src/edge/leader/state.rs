@@ -33,18 +33,12 @@ pub struct LocationHandler {
     pub(crate) has_unassigned: bool,
     /// The token with which this node was last told to run those modules.
     pub(crate) unassigned_token: Option<Token>,
-    /// The connected edges that run an older release.
-    pub(crate) old_edges: BTreeMap<LinkId, OldEdge>,
     /// For each connected edge that trusts it, the authority that was this node's newest at the handshake.
     pub(crate) trusted: BTreeMap<LinkId, u64>,
     /// A message for each location whose recorded commit this node cannot check out.
     pub missing_code: Vec<String>,
-    /// The edges that can take snapshots, and have yet to be told that they may ask.
-    pub(crate) awaiting_snapshots: Vec<LinkId>,
-    /// The edges that can read reload IDs and send reports, and whether each has been invited to.
-    pub(crate) reporting: BTreeMap<LinkId, bool>,
-    /// The edges that can count their modules, and have yet to be invited to.
-    pub(crate) awaiting_counts: Vec<LinkId>,
+    /// The connected edges whose invitation has yet to find room in the listener's queue.
+    pub(crate) uninvited: Vec<LinkId>,
     /// What each connected edge has reported about its modules.
     pub(crate) edge_counts: BTreeMap<LinkId, ModuleCounts>,
     /// The number of modules that keep failing on this node, by the slot of their location.
@@ -78,8 +72,6 @@ pub struct CorePort<'a> {
     pub waker: &'a dyn Wake,
     /// Whether this node is the leader.
     pub leads: bool,
-    /// The cluster feature level in force.
-    pub feature_level: u64,
 }
 
 impl CorePort<'_> {
@@ -88,15 +80,6 @@ impl CorePort<'_> {
         let _ = self.link.to_locations.try_send(*record);
         self.waker.wake();
     }
-}
-
-/// A connected edge that runs an older release.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OldEdge {
-    /// The feature level that its handshake has shown.
-    pub(crate) level: u64,
-    /// An event has said that it may not read runs.
-    pub(crate) is_reported: bool,
 }
 
 /// A module change that has not committed yet.

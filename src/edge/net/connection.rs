@@ -4,7 +4,6 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 
-use quorate_base::frame::levels::{Capability, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::limits::LOCATION_RECORDS_MAX;
 use quorate_handoff::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
@@ -15,21 +14,13 @@ const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_
 /// The TLS exporter label from which the challenge is derived.
 const LABEL: &[u8] = b"EXPORTER-quorate-edge";
 
-/// The ALPN name that an edge offers if it can read module records with settings. Older nodes
-/// ignore the offer, and older edges make none.
-const SETTINGS_PROTOCOL: &[u8] = b"quorate-edge/settings";
-/// The ALPN name that an edge offers if its release supports feature level 5.
-const LEVEL_5_PROTOCOL: &[u8] = b"quorate-edge/level-5";
-
+/// The ALPN name on which an edge and a node agree if the edge lacks the node's newest authority.
+const PROTOCOL: &str = "quorate-edge/level-5";
 /// Begins the ALPN name that an edge offers for each authority that it trusts. A node accepts only that
 /// of its newest authority, and so learns whether the edge is ready for certificates from it.
 const TRUST_PROTOCOL: &str = "quorate-edge/trusts-";
-/// Each name is also offered with the endings of the feature levels that a release supports, newest first.
-const ENDINGS: [(&[u8], u64); 3] = [
-    (b"+9", Capability::ModuleCounts.level()),
-    (b"+8", Capability::EdgeReports.level()),
-    (b"+7", Capability::EdgeSnapshots.level()),
-];
+/// Ends each name. It shows that an edge reads every record and invitation of a node.
+const ENDING: &str = "+9";
 /// The most authorities that are named in a handshake.
 const AUTHORITIES_MAX: usize = 16;
 
@@ -37,19 +28,8 @@ const AUTHORITIES_MAX: usize = 16;
 /// fingerprints, the newest last.
 pub(crate) fn protocols(authorities: &[u64]) -> Vec<Vec<u8>> {
     let newest = authorities.iter().rev().take(AUTHORITIES_MAX);
-    let trusted = newest.map(|it| format!("{TRUST_PROTOCOL}{it:016x}").into_bytes());
-    let names = trusted.chain([LEVEL_5_PROTOCOL.to_vec(), SETTINGS_PROTOCOL.to_vec()]);
-    names
-        .flat_map(|name| {
-            let with_endings = ENDINGS.map(|(ending, _)| [&name[..], ending].concat());
-            with_endings.into_iter().chain([name])
-        })
-        .collect()
-}
-
-/// An ALPN name without its ending, and the feature level of that ending.
-fn split_ending(name: &[u8]) -> Option<(&[u8], u64)> {
-    ENDINGS.into_iter().find_map(|(ending, level)| Some((name.strip_suffix(ending)?, level)))
+    let trusted = newest.map(|it| format!("{TRUST_PROTOCOL}{it:016x}"));
+    trusted.chain([PROTOCOL.to_owned()]).map(|name| (name + ENDING).into_bytes()).collect()
 }
 
 pub(crate) struct EdgeConnection {
@@ -71,24 +51,14 @@ impl EdgeConnection {
         self.stream.is_silent()
     }
 
-    /// The feature level that the TLS handshake has shown the peer to support. An edge of level 4
-    /// cannot be told from one of level 3.
-    pub(crate) fn feature_level(&self) -> u64 {
-        if let Some((_, level)) = self.stream.protocol().and_then(split_ending) {
-            return level;
-        }
-        match self.stream.protocol() {
-            Some(LEVEL_5_PROTOCOL) => Capability::StatedReleases.level(),
-            Some(SETTINGS_PROTOCOL) => MODULE_SETTINGS_LEVEL,
-            _ if self.trusted_authority().is_some() => Capability::StatedReleases.level(),
-            _ => 0,
-        }
+    /// Whether the TLS handshake has agreed on one of the [`protocols`].
+    pub(crate) fn has_protocol(&self) -> bool {
+        self.stream.protocol().is_some()
     }
 
     /// The fingerprint of the node's newest authority, if the handshake has shown that the peer trusts it.
     pub(crate) fn trusted_authority(&self) -> Option<u64> {
-        let name = self.stream.protocol()?;
-        let name = core::str::from_utf8(split_ending(name).map_or(name, |(name, _)| name)).ok()?;
+        let name = core::str::from_utf8(self.stream.protocol()?).ok()?.strip_suffix(ENDING)?;
         u64::from_str_radix(name.strip_prefix(TRUST_PROTOCOL)?, 16).ok()
     }
 
@@ -147,5 +117,16 @@ impl EdgeConnection {
                 Err(error) => return Err(error),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn protocol_names_are_those_that_the_last_release_prefers() {
+        let names = [&b"quorate-edge/trusts-00000000000000ab+9"[..], b"quorate-edge/level-5+9"];
+        assert_eq!(protocols(&[0xab]), names);
     }
 }

@@ -64,9 +64,9 @@ pub(crate) const REJECTION_REASON: &str =
 pub enum ListenerEvent {
     /// A peer claims to be the edge of this location or, with a name, one of its clients.
     Knocks(LinkId, RecordId, Option<RecordId>),
-    /// The edge is authenticated. The numbers are its process instance, its feature level, and the
+    /// The edge is authenticated. The numbers are its process instance, and the
     /// fingerprint of this node's newest authority if the edge trusts that.
-    Connected(LinkId, RecordId, u64, u64, Option<u64>),
+    Connected(LinkId, RecordId, u64, Option<u64>),
     /// A peer has failed to authenticate. The text says what it claimed to be.
     Refused(IpAddr, RecordId, &'static str),
     /// An edge has sent a message of the ownership protocol.
@@ -131,10 +131,8 @@ pub enum ListenerCommand {
     /// Sends an edge the log chunk that it requested.
     Log(LinkId, Box<LogPiece>),
     Snapshot(LinkId, SnapshotMessage),
-    /// Asks an edge for its reports.
+    /// Invites an edge to send its reports and the counts of its modules, and to ask for snapshots.
     Invite(LinkId),
-    /// Asks an edge for the state of its modules.
-    InviteCounts(LinkId),
     Close(LinkId),
     /// Uses this TLS configuration for new connections.
     Renew(Arc<ServerConfig>),
@@ -483,7 +481,7 @@ impl EdgeListener {
                 failed => {
                     // A browser or a scanner offers none of our protocols.
                     if failed.is_err_and(|error| rejects_certificate(&error))
-                        && caller.line.feature_level() > 0
+                        && caller.line.has_protocol()
                     {
                         self.refusals.distrust.record(now, caller.from);
                     }
@@ -547,8 +545,10 @@ impl EdgeListener {
             ListenerCommand::Snapshot(link, message) => {
                 (link, vec![EdgeFrame::Snapshot(message)], true)
             }
-            ListenerCommand::Invite(link) => (link, vec![EdgeFrame::Invite], true),
-            ListenerCommand::InviteCounts(link) => (link, vec![EdgeFrame::InviteCounts], true),
+            ListenerCommand::Invite(link) => {
+                let snapshots = EdgeFrame::Snapshot(SnapshotMessage::Available);
+                (link, vec![EdgeFrame::Invite, EdgeFrame::InviteCounts, snapshots], true)
+            }
             ListenerCommand::Close(link) => (link, vec![], false),
             ListenerCommand::Renew(server) => {
                 self.server = server;
@@ -599,11 +599,15 @@ impl EdgeListener {
         caller.proven = key.map(|key| (location, *key));
         let proven = key.is_some();
         let (state, news) = match visitor {
+            // The handshake itself fails only for a peer that offers other protocols.
+            PeerHello::Edge(_) if !caller.line.has_protocol() => {
+                count(&self.refusals.garbage);
+                let _ = caller.line.say(&EdgeFrame::Turned(Rejected::Refused));
+                return self.drop_caller(link);
+            }
             PeerHello::Edge(edge_hello) if proven => {
-                let (level, trusted) =
-                    (caller.line.feature_level(), caller.line.trusted_authority());
-                let connected =
-                    ListenerEvent::Connected(link, location, edge_hello.life, level, trusted);
+                let trusted = caller.line.trusted_authority();
+                let connected = ListenerEvent::Connected(link, location, edge_hello.life, trusted);
                 (State::Edge(Nanos(0)), Some(connected))
             }
             PeerHello::Client(hello) if proven && !is_full => {

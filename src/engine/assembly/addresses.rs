@@ -6,14 +6,13 @@
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{MemberAddress, MemberList};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{ControlLink, ControlToCore, CoreRole, SharedWords};
 use quorate_base::types::{Commit, Nanos, NodeId, Position};
-use quorate_control::changes::Changes;
 use quorate_control::controller::{Admission, Controller};
 use quorate_control::datagram::Datagram;
+use quorate_control::membership::changes::Changes;
 
 /// A named member that sends from another address for this long is reported, in nanoseconds.
 const MISPLACED_NS: u64 = 10 * Nanos::SECOND;
@@ -202,10 +201,9 @@ impl Addresses {
         if !(link.to_core.is_empty() && link.from_lists.is_empty()) {
             return None;
         }
-        let names_supported = controller.member_below(NAMES_LEVEL).is_none();
         let leader = controller.view().leader();
         let changes = controller.members_mut();
-        changes.log_addresses(names_supported);
+        changes.log_addresses();
         let commit = Commit(Position(words.commit.load(Ordering::Acquire)));
         if !changes.is_readdressed(commit, leader) {
             return None;

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Nanos, NodeId};
@@ -89,11 +88,10 @@ pub fn removed(controller: &Controller) -> Nodes {
         .collect()
 }
 
-/// The removed members, from the feature level at which key files keep track of them.
+/// The removed members, or `None` while this node has no data of the cluster.
 #[must_use]
 pub fn tracked_removals(controller: &Controller) -> Option<Nodes> {
-    (Capability::RotationRestart.is_enabled_at(controller.levels().in_use()))
-        .then(|| removed(controller))
+    controller.levels().has_joined().then(|| removed(controller))
 }
 
 /// The removed members that may hold the group and client keys that stay in use.
@@ -253,7 +251,7 @@ impl KeyExchange {
                 changed
             }))
         };
-        let is_due = Capability::RotationRestart.is_enabled_at(controller.levels().in_use())
+        let is_due = controller.levels().has_joined()
             && file.has_certificate()
             && file.keys().is_some_and(|own| recorded(own) != own.custody());
         if is_due && now < self.step_at {

@@ -13,12 +13,12 @@ use quorate_base::frame::members::MemberList;
 use quorate_base::generations;
 use quorate_base::link::{ControlLink, CoreWakers, EventSender, ListInForce, Shared};
 use quorate_base::types::{Applied, Commit, Nanos, Position};
-use quorate_control::changes::Changes;
 use quorate_control::cluster::limits::{Limit, Limits};
 use quorate_control::cluster::skips::Skips;
 use quorate_control::controller::{Controller, ControllerSettings};
 use quorate_control::forced_recovery::ancestry::Ancestry;
 use quorate_control::forced_recovery::overwrite::Modes;
+use quorate_control::membership::changes::Changes;
 use quorate_journal::hot::HotLog;
 use quorate_journal::recovery::Recovered;
 use quorate_journal::segment::allocator::SegmentAllocator;
@@ -28,12 +28,12 @@ use quorate_journal::sync::Syncer;
 use quorate_journal::{Disk, HotTier, SegmentMemory};
 use quorate_machine::service::{Capacity, Service};
 use quorate_machine::session::{Checkpoint, State};
-use quorate_replica::alone::agreed;
 use quorate_replica::apply::output::OutputTap;
 use quorate_replica::clients::identities::IdentityLink;
+use quorate_replica::cluster::designated_primary::agreed;
 use quorate_replica::cluster::fix_sessions::FixLink;
+use quorate_replica::cluster::members::in_force;
 use quorate_replica::maintenance::skip_files::StoredPause;
-use quorate_replica::members::in_force;
 use quorate_replica::{Core, Start};
 use quorate_transport::stream::network::Network;
 
@@ -220,7 +220,7 @@ fn controller_settings<M, V, S: Service>(
         reboot_ns: settings.reboot_ns,
         primary_doublings: settings.primary_doublings,
         constants: settings.constants(state.service().name()),
-        levels: settings.levels(markers, state),
+        levels: settings.levels(markers),
         service_versions: state.service().versions().into(),
         service_version: state.service_version(),
         skips,

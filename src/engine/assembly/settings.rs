@@ -2,7 +2,6 @@
 
 use core::net::SocketAddr;
 
-use quorate_base::frame::levels::SERVICE_LEVEL;
 use quorate_base::frame::members::MemberList;
 use quorate_base::link::{Durability, Identity};
 use quorate_base::mutants::{Mutant, Mutants};
@@ -10,17 +9,17 @@ use quorate_base::quotas::SessionQuotas;
 use quorate_base::types::{GroupId, NodeId, Position, Timestamp};
 use quorate_control::admission::{Constant, GroupConstants};
 use quorate_control::cluster::feature_level::FeatureLevels;
-use quorate_control::disk::DiskSettings;
 use quorate_control::election::{ElectionSettings, Member};
 use quorate_control::message::VoterStatus;
+use quorate_control::monitor::disk::DiskSettings;
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::{HeaderPage, HotLog, HotSettings};
 use quorate_journal::recovery::Recovered;
 use quorate_journal::segment::allocator::AllocatorSettings;
 use quorate_journal::state::node_state::NodeState;
 use quorate_journal::sync::SyncerSettings;
-use quorate_machine::service::{BookLimits, Service};
-use quorate_machine::session::{State, StateLimits};
+use quorate_machine::service::BookLimits;
+use quorate_machine::session::StateLimits;
 use quorate_replica::{CoreSettings, Peer};
 
 /// A configured member.
@@ -201,16 +200,13 @@ impl NodeSettings {
         })
     }
 
-    /// The feature levels that the data directory and the state show to be in use.
-    pub fn levels<S: Service>(&self, markers: &LevelMarkers, state: &State<S>) -> FeatureLevels {
+    /// The feature levels that the data directory shows to be in use.
+    pub fn levels(&self, markers: &LevelMarkers) -> FeatureLevels {
         let has_marker = |level| markers.used.contains(&level);
         let mut levels =
             FeatureLevels::new(self.node, self.feature_level, has_marker, self.mutants);
         if markers.is_finalizing {
             levels.finalizing_marker_stored();
-        }
-        if state.has_upgraded() {
-            levels.mark_used(SERVICE_LEVEL);
         }
         levels
     }

@@ -6,13 +6,13 @@ use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Wait;
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, Leadership, NodeId, Tail, Term};
-use quorate_control::disk::DiskState;
 use quorate_control::forced_recovery::online::is_only_voter;
 use quorate_control::forced_recovery::rules::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
     without_contestants,
 };
 use quorate_control::message::PreVoteReply;
+use quorate_control::monitor::disk::DiskState;
 use quorate_journal::recovery::Recovered;
 
 #[derive(Clone, Copy, Debug)]

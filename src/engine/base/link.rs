@@ -37,8 +37,8 @@ pub use self::durability::{Durability, DurabilityLevel};
 pub use self::members::{ListInForce, ListRequest, MemberProgress};
 pub use self::outlet::{EventKey, EventReceiver, EventSender, ServiceEvent, outlet};
 pub use counters::{
-    Cell, Column, EventWords, FollowerWords, Layout, OldClientWords, Shared, SharedPage,
-    SharedWords, StageWords, Table, ThreadOf, ThreadWords,
+    Cell, Column, EventWords, FollowerWords, Layout, Shared, SharedPage, SharedWords, StageWords,
+    Table, ThreadOf, ThreadWords,
 };
 pub use query::QueryId;
 pub use repair::{RepairCommand, RepairReport};
@@ -57,14 +57,6 @@ use crate::limits::{LANE_MAILBOX_DEPTH, MAILBOX_DEPTH};
 use crate::types::{
     Chain, Commit, CutEpoch, Durable, Generation, Incarnation, Leadership, NodeId, Position,
     Sequence, Tail, Term,
-};
-
-#[doc(hidden)]
-pub use self::{
-    AllocatorLink as KeeperLink, DurabilityLevel as Rung, EventReceiver as Inlet,
-    EventSender as Outlet, HardState as Promise, ListRequest as ListOrder,
-    MemberProgress as Weighed, RepairCommand as RepairOrder, TransferNotice as LaneFact,
-    TransferRefusal as LaneRefusal,
 };
 
 /// How up to date a log is (Raft §5.4.1): ordered by the leadership of its last entry, then by length.
@@ -204,12 +196,6 @@ pub enum ControlToCore {
         /// The transfer's number.
         number: u64,
     },
-    /// Never sent, and ignored. It is a public path of release 0.1.7.
-    #[doc(hidden)]
-    LeaveStream,
-    /// Like `LeaveStream`.
-    #[doc(hidden)]
-    ReturnToStream,
     /// A question from a node that wants to copy this node's log. Answered by [`TransferNotice::Answers`].
     MatchQuestion {
         /// The node that receives the log.

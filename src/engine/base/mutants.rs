@@ -175,8 +175,6 @@ pub enum Mutant {
     IgnoreBacklog,
     /// A backlog limit does not lapse.
     KeepBacklogLimit,
-    /// A leader switches to its own feature level without the members' reports.
-    SwitchUnasked,
     /// A member whose release is below the log's feature level is not excluded.
     AdmitOldRelease,
     /// A leader finalizes an upgrade that no operator has asked it to finalize.
@@ -279,8 +277,6 @@ pub enum Mutant {
     AwaitEmptyPrimary,
     /// A node that still has the log of another history makes a restored cluster finalize its upgrade.
     FinalizeFromOldLog,
-    /// The commands from before an upgrade are shown as one.
-    CountFromUpgrade,
     /// A serving history ends for a plan from the future.
     TrustFuturePlan,
     /// A site takes over without copying the newest log of its members.
@@ -328,13 +324,6 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Whether the planted bug shows only in a run with sites.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn needs_sites(self) -> bool {
-        matches!(self, Self::ForgetSiteSwitch | Self::DemoteSiteEarly)
-    }
-
     /// The bugs that the simulator plants, each with its name and the checkers that may detect it.
     pub const ALL: &'static [(Self, &'static str, &'static [&'static str])] = &[
         (Self::VoteBeforeFence, "vote-before-fence", ELECTED_WRONGLY),
@@ -423,7 +412,6 @@ impl Mutant {
         (Self::KeepBacklogLimit, "keep-backlog-limit", &["backlog"]),
         (Self::ForgetSiteSwitch, "forget-site-switch", &["liveness"]),
         (Self::DemoteSiteEarly, "demote-site-early", &["site_switch"]),
-        (Self::SwitchUnasked, "switch-unasked", &["feature_level"]),
         (Self::AdmitOldRelease, "admit-old-release", &["feature_level"]),
         (Self::FinalizeUnasked, "finalize-unasked", &["feature_level"]),
         (Self::FinalizeUnmarked, "finalize-unmarked", &["feature_level"]),
@@ -466,7 +454,6 @@ impl Mutant {
         (Self::KeepSilentTieBreaker, "keep-silent-tie-breaker", &["tie_breaker"]),
         (Self::AwaitEmptyPrimary, "await-empty-primary", &["advice"]),
         (Self::FinalizeFromOldLog, "finalize-from-old-log", &["advice"]),
-        (Self::CountFromUpgrade, "count-from-upgrade", &["accepted_loss"]),
         (Self::TrustFuturePlan, "trust-future-plan", &["accepted_loss"]),
         (Self::TakeOverUnsynced, "take-over-unsynced", &["lost_in_silence"]),
         (Self::RotateUnheard, "rotate-unheard", &["key_rotation"]),

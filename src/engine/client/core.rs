@@ -56,8 +56,7 @@ impl<N: Network> Client<N> {
     /// after it. Poll until the state is [`ClientState::Open`], and then read [`Client::takeover`].
     /// Nothing is resent, and new commands get new numbers.
     ///
-    /// If the session has ended, the client closes with [`CloseCause::SessionLost`]. Below feature
-    /// level 5 it closes with [`CloseCause::GaveUp`] and [`Obstacle::NeedsUpgrade`].
+    /// If the session has ended, the client closes with [`CloseCause::SessionLost`].
     ///
     /// # Errors
     /// If the settings are invalid.
@@ -150,7 +149,7 @@ impl<N: Network> Client<N> {
     }
     /// Asks the cluster to apply no command after one that the engine has rejected. They end with
     /// [`AFTER_REJECTION`](quorate_machine::service::Rejection::AFTER_REJECTION) until the session is taken
-    /// over. It needs feature level 6, and a named session always has it. Call it before the first
+    /// over. A named session always has it. Call it before the first
     /// [`Client::poll`].
     pub fn require_strict_order(&mut self) {
         self.session.protocol.hold.is_strict = true;
@@ -183,8 +182,7 @@ impl<N: Network> Client<N> {
         self.session.ticket()
     }
     /// Returns the timeout that the cluster gave the session, in nanoseconds. It can differ from
-    /// [`ClientSettings::session_timeout_ns`]. It is `None` until a leader of release 0.1.4 or later
-    /// has welcomed the client.
+    /// [`ClientSettings::session_timeout_ns`]. It is `None` until a leader has welcomed the client.
     #[must_use]
     pub fn session_timeout_ns(&self) -> Option<u64> {
         self.session.protocol.timeout_ns
@@ -305,7 +303,7 @@ impl<N: Network> Client<N> {
     /// Only consecutive commands with equal deadlines share a run.
     ///
     /// # Errors
-    /// A [`Refusal`], such as [`Refusal::NO_DEADLINES`]; nothing was queued.
+    /// A [`Refusal`]; nothing was queued.
     #[inline]
     pub fn send_before(
         &mut self,

@@ -40,9 +40,6 @@ pub use {gateway::Safeguards, name::check_session_name, raw::*, reader::ReaderCo
 
 use quorate_base::types::{ClientSequence, Sequence};
 
-#[doc(hidden)]
-pub use self::ReadConsistency as Demand;
-
 /// Identifies a request within a session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Request {
@@ -125,8 +122,8 @@ pub enum Refusal {
     /// [`Client::no_space_since`].
     #[error("the leader has no space for its log (NO_SPACE)")]
     NoSpace,
-    /// The request exceeds the group's size limit, or this is [`Refusal::NO_DEADLINES`].
-    #[error("{}", too_long_text(*.bytes, *.bytes_max))]
+    /// The request exceeds the group's size limit.
+    #[error("the request has {bytes} bytes; the limit is {bytes_max}")]
     TooLong {
         /// The request's size in bytes.
         bytes: usize,
@@ -139,18 +136,8 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The command has a deadline, and the cluster is below feature level 8. As with any other
-    /// [`Refusal::TooLong`], polling and trying again does not help.
+    /// Never returned, because every cluster that a client connects to accepts deadlines.
     pub const NO_DEADLINES: Self = Self::TooLong { bytes: 0, bytes_max: 0 };
-}
-
-fn too_long_text(bytes: usize, bytes_max: usize) -> String {
-    if (Refusal::TooLong { bytes, bytes_max }) == Refusal::NO_DEADLINES {
-        return "a command with a deadline (max_age) needs a finalized upgrade (feature level 8); \
-                run `quorate upgrade finalize`"
-            .to_owned();
-    }
-    format!("the request has {bytes} bytes; the limit is {bytes_max}")
 }
 
 /// The state of a client's connection.
@@ -194,7 +181,7 @@ pub enum CloseCause {
     SessionLost,
     /// A command exceeded the group's size limit.
     TooLong,
-    /// The program called [`Client::give_up`], or a takeover met [`Obstacle::NeedsUpgrade`].
+    /// The program called [`Client::give_up`].
     GaveUp,
 }
 

@@ -9,8 +9,7 @@ use quorate_transport::stream::datagram::{
     REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
 };
 
-/// Why the nodes refuse to open or resume a session. The client keeps trying, except after
-/// [`Obstacle::NeedsUpgrade`].
+/// Why the nodes refuse to open or resume a session. The client keeps trying.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Obstacle {
@@ -39,8 +38,7 @@ pub enum Obstacle {
     NoIdentityKey,
     /// The client requires encryption, and the nodes answer without it.
     NotEncrypted,
-    /// The cluster is below feature level 5, so it cannot fence a takeover. The session and its
-    /// client are unaffected.
+    /// The cluster's feature level is too low for this client. An operator must finalize its upgrade.
     NeedsUpgrade,
     /// Another history has superseded that of the nodes that answer, and they know no leader of it.
     Superseded,
@@ -162,8 +160,8 @@ impl fmt::Display for Obstacle {
                 write_nodes(f, "; not reachable: ", absent)
             }
             Self::NeedsUpgrade => f.write_str(
-                "taking over a session needs a finalized upgrade (feature level 5); run `quorate \
-                 upgrade finalize`",
+                "the cluster's feature level is too low for this client; run `quorate upgrade \
+                 finalize`",
             ),
             Self::Superseded => f.write_str(
                 "the reachable nodes have stopped serving, because another history has superseded \

@@ -24,7 +24,7 @@ use quorate_transport::channel::claimant::Claimant;
 use quorate_transport::channel::message::{AnswerKind, RequestHeader, RequestKind};
 use quorate_transport::stream::datagram::{
     HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT, REFUSE_NAMES_CLIENT,
-    REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
+    REFUSE_REPLACED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 
 /// A named client starts below this epoch, and so replaces nobody before a leader has answered it.
@@ -72,8 +72,6 @@ pub(super) enum Refused {
     NotOurs,
     /// Close: another client has taken the session over.
     Replaced,
-    /// Give up: a takeover needs feature level 5.
-    NeedsUpgrade,
     /// Repeat the hello at once. The epoch has been raised.
     LowEpoch,
     /// Repeat the hello at once, with the refusal's stamp as [`Protocol::invitation`].
@@ -307,15 +305,15 @@ impl Protocol {
                 Refused::LowEpoch
             }
             REFUSE_REPLACED | REFUSE_LOW_EPOCH => Refused::NotOurs,
-            UNKNOWN_SESSION if detail & REFUSE_OLD_CLIENT != 0 => Refused::NotOurs,
             UNKNOWN_SESSION
                 if detail & REFUSE_NAMES_CLIENT != 0 && stamp != self.hold.claimant().id =>
             {
                 Refused::NotOurs
             }
+            // A leader without takeovers says this of an open session too.
             UNKNOWN_SESSION if claims && self.hold.recalls() && detail & REFUSE_AT_LEVEL_5 == 0 => {
                 self.obstacle = Some(Obstacle::NeedsUpgrade);
-                Refused::NeedsUpgrade
+                Refused::ForNow(None)
             }
             reason => {
                 self.obstacle = Obstacle::of(refusal).or(self.obstacle);

@@ -43,7 +43,7 @@ impl Scout {
         Self::with(Leadership::default(), LEADER_TIMEOUT_NS_DEFAULT)
     }
 
-    /// For the channel that this welcome opens. Version 0.1.0 does not send its leader timeout.
+    /// For the channel that this welcome opens. A leader timeout of 0 stands for the default.
     /// `handshake_ns` is an upper bound of the round trip.
     pub(super) fn welcomed(header: &DatagramHeader, handshake_ns: u64) -> Self {
         let sent = header.position.get();

@@ -24,7 +24,7 @@ use super::settings::ClientSettings;
 use super::takeover::Hold;
 use super::ticket::SessionTicket;
 use super::{Answer, ClientCounters, ClientState, CloseCause, Refusal, Request};
-use quorate_base::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
+use quorate_base::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};
 use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Leadership, Nanos};
 use quorate_transport::ChannelEnd;
@@ -35,8 +35,8 @@ use quorate_transport::channel::pool::Pool;
 use quorate_transport::channel::redirect::parse_redirect;
 use quorate_transport::channel::reply_time::ReplyTime;
 use quorate_transport::stream::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_OFFERS_AEGIS,
-    FLAG_RUNS, RefuseBody, RefuseReason, WelcomeBody, parse,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_FORWARD, FLAG_LANE,
+    FLAG_OFFERS_AEGIS, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -101,10 +101,6 @@ pub(super) struct Session {
     reply: Room,
     pub(super) command_bytes_max: usize,
     in_flight_max: usize,
-    /// A leader has announced feature level 4, so every later one takes runs too.
-    pub(super) packs: bool,
-    /// Every flag that a welcome or a datagram of a channel has had.
-    leader_flags: u8,
     pub(super) gather: Gather,
     /// An answer is due to a session that this channel carries, or to a takeover.
     carries_requests: bool,
@@ -161,8 +157,6 @@ impl Session {
             waits_since: Nanos(0),
             reassured_at: None,
             probes: None,
-            packs: false,
-            leader_flags: 0,
             gather: Gather::default(),
             carries_requests: false,
             reply_time: ReplyTime::default(),
@@ -288,7 +282,7 @@ impl Session {
         }
         let header = RequestHeader::new(kind, number, self.protocol.answered_through);
         self.outbox.push(place, header, Some(request));
-        if self.packs && kind == RequestKind::Command {
+        if kind == RequestKind::Command {
             self.outbox.offer_run(place);
         }
         self.end.set_tail(self.outbox.tail());
@@ -358,14 +352,6 @@ impl Session {
                 let acknowledged = self.end.acknowledged();
                 let received = self.end.receiver().received();
                 self.end.receive(now, header, kind, body, &mut self.pool, &Lent::NONE).ok()?;
-                self.leader_flags |= header.flags;
-                if header.flags & FLAG_RUNS != 0 {
-                    // The group may have reached level 4 since the welcome.
-                    self.packs = true;
-                    if self.in_flight_max == SESSION_IN_FLIGHT_MAX {
-                        self.in_flight_max = self.settings.in_flight_max;
-                    }
-                }
                 if kind == DatagramKind::Status {
                     self.scout.on_status(now, &self.end);
                 }
@@ -404,6 +390,11 @@ impl Session {
                     search.on_answer_of_leader(now);
                 }
                 let Welcome { body, mac } = self.protocol.check_welcome(body)?;
+                // Such a leader would end the session at the first request that it does not know.
+                if header.flags & FLAG_DEADLINES == 0 {
+                    self.protocol.obstacle = Some(Obstacle::NeedsUpgrade);
+                    return None;
+                }
                 self.seen.record(generation);
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header, search.round_trip_bound_ns(now));
@@ -411,8 +402,6 @@ impl Session {
                     self.search(now, Some(from));
                     return Some(Reaction::None);
                 }
-                self.leader_flags |= header.flags;
-                self.packs |= header.flags & FLAG_RUNS != 0;
                 self.protocol.note_timeout(header.stamp.get());
                 match self.protocol.on_welcome(header.flags, body) {
                     Ok(()) => self.begin_lane(now, from, body),
@@ -452,7 +441,6 @@ impl Session {
                         self.protocol.note_replaced(header.leadership());
                         self.phase = Phase::Closed(CloseCause::SessionLost);
                     }
-                    Refused::NeedsUpgrade => self.phase = Phase::Closed(CloseCause::GaveUp),
                     Refused::LowEpoch => {
                         let ask = search.on_invitation(now, from);
                         return Some(ask.map_or(Reaction::None, Reaction::Ask));

@@ -14,7 +14,7 @@ use quorate_transport::stream::datagram::FLAG_FENCED;
 #[non_exhaustive]
 pub struct Takeover {
     /// The number of the last command that the cluster applied or rejected, or 0 if there was none.
-    /// The next command gets the following number. From feature level 7, a name keeps this number when
+    /// The next command gets the following number. A name keeps this number when
     /// its session expires, until a client ends the session.
     pub last_applied: ClientSequence,
     /// The replies that the cluster still stores, in order and ending with that to `last_applied`.

@@ -11,9 +11,6 @@ use quorate_base::frame::crc::crc32c;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::types::NodeId;
 
-#[doc(hidden)]
-pub use self::PeerValidator as Door;
-
 macro_rules! constants {
     ($($(#[$doc:meta])* $variant:ident = $key:literal, $form:ident;)*) => {
         /// A setting that must have the same value on all nodes.

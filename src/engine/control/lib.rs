@@ -45,7 +45,6 @@
 pub mod admission;
 pub mod catch_up;
 pub mod cluster;
-mod compat;
 pub mod controller;
 pub mod datagram;
 pub mod election;
@@ -59,8 +58,3 @@ pub mod output;
 pub mod program_message;
 pub mod repair;
 pub mod sites;
-
-#[doc(hidden)]
-pub use self::compat::{
-    changes, closing, constants, controls, disk, event_code, hashes, holdings, lane, rejoin,
-};

@@ -5,16 +5,12 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use crate::admission::GroupConstants;
 use crate::monitor::disk::DiskState;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::link::Recency;
 use quorate_base::types::{
     Generation, GroupId, Incarnation, Leadership, NodeId, Position, Sequence, Tail, Term,
 };
-
-#[doc(hidden)]
-pub use self::{PreVoteReply as Opinion, VoterStatus as Standing};
 
 /// First two bytes of every control datagram: "Qc".
 pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
@@ -461,13 +457,11 @@ impl ControlDatagram {
         Self::ref_from_bytes(bytes).is_ok_and(|wire| wire.flags.get() & FLAG_FINALIZING != 0)
     }
 
-    /// The service versions in an announcement, unless its sender is below feature level 2.
+    /// The service versions in an announcement.
     pub(crate) fn versions(bytes: &[u8]) -> Option<VersionRange> {
         let wire = Self::ref_from_bytes(bytes).ok()?;
-        let (level, oldest) = (wire.round.get() as u32, (wire.round.get() >> 32) as u32);
-        Capability::ServiceVersions
-            .is_enabled_at(level.into())
-            .then(|| VersionRange { oldest, newest: wire.last_term.get() })
+        let oldest = (wire.round.get() >> 32) as u32;
+        Some(VersionRange { oldest, newest: wire.last_term.get() })
     }
 }
 

@@ -106,7 +106,6 @@ pub enum Report {
         leader: NodeId,
         generation: Generation,
     },
-    OverwriteIgnored(&'static str),
     /// A cluster stop was abandoned. `absent` has the members that do not respond.
     ClusterStopFailed {
         absent: Vec<NodeId>,

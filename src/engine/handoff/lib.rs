@@ -99,15 +99,3 @@ pub use wire::{
     EDGE_FRAME_BYTES_MAX, EdgeFrame, EdgeFrameError, EdgeHello, EdgeHelloFrame, HandoffFrame,
     Rejected,
 };
-
-#[doc(hidden)]
-pub use self::{
-    Agent as Outpost, AgentOutput as OutpostOutput, ClientHello as Hail,
-    ClientHelloFrame as HailFrame, ClusterInput as MasterInput, ClusterLocations as Masters,
-    ClusterOutput as MasterOutput, ClusterRecord as MasterRecord, ClusterRules as MasterRules,
-    ClusterSide as Master, EdgeHello as Knock, EdgeHelloFrame as KnockFrame,
-    HandoffFrame as WordFrame, HandoffMessage as Word, Instance as Life, LeaderReport as Facts,
-    LiveStatus as Sight, LocationRequest as Wish, LocationsOutput as MastersOutput,
-    Ownership as Charge, Rejected as Turned, Routing as Reception, Supervisor as Crew,
-    SupervisorOutput as CrewOutput, TaskReport as Told,
-};

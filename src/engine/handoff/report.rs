@@ -79,7 +79,7 @@ pub(super) fn error_line(text: &str) -> String {
     line
 }
 
-/// The modules of a location that need an operator's attention. An edge sends this from feature level 9.
+/// The modules of a location that need an operator's attention.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ModuleCounts {
     /// The modules that keep exiting, failing their checks or failing to start.
@@ -88,7 +88,7 @@ pub struct ModuleCounts {
     pub edited: u16,
 }
 
-/// An edge's report. The leader invites it from feature level 8.
+/// An edge's report. The leader invites it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct EdgeReport {
     /// The state of the recorded commit.

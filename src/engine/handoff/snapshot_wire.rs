@@ -8,7 +8,7 @@ use super::wire::{EdgeFrameError, HandoffFrame};
 use quorate_base::limits::LOG_MAX;
 use quorate_base::types::Position;
 
-/// Only at feature level 7. A snapshot is named by its position `at`.
+/// A snapshot is named by its position `at`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs)] // the variants describe their fields
 pub enum SnapshotMessage {

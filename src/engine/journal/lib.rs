@@ -22,7 +22,6 @@
 #![allow(missing_docs, clippy::missing_errors_doc)] // most items are public only for other crates
 
 pub mod backup;
-mod compat;
 pub mod hot;
 pub mod output;
 pub mod recovery;
@@ -36,8 +35,6 @@ pub mod state;
 pub mod storage;
 pub mod sync;
 
-#[doc(hidden)]
-pub use compat::*;
 pub use hot::terms::{TermSpan, TermStartAt};
 pub use hot::{HotLog, HotSettings};
 pub use storage::heap::{HeapHotTier, HeapMemory, HeapView};

@@ -253,7 +253,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_service_counters();
         self.publish_usage(now);
         self.publish_fix_sessions(now);
-        self.publish_old_clients();
         self.take_key_census();
         self.report_held_hash();
         self.report_idle_hash(now);
@@ -435,7 +434,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.on_match_reply(number, reply, end);
             }
             ControlToCore::Rejoin { number } => self.rejoin(number, now),
-            ControlToCore::LeaveStream | ControlToCore::ReturnToStream => {}
             ControlToCore::MatchQuestion { asker, question } => {
                 self.on_match_question(asker, &question);
             }
@@ -555,7 +553,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.after_channel_datagram(now, from, taken);
         }
         if kind == DatagramKind::Hello {
-            let claimant = Claimant::from_words([header.position.get(), header.commit.get()]);
+            let Some(claimant) = Claimant::from_words([header.position.get(), header.commit.get()])
+            else {
+                self.counters.dropped_garbage += 1;
+                return;
+            };
             let hello = HelloBytes {
                 key_id: header.key_id,
                 offers_aegis: header.flags & FLAG_OFFERS_AEGIS != 0,

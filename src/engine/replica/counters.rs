@@ -83,6 +83,14 @@ impl Counters {
     }
 }
 
+/// Publishes now what the core otherwise publishes on a timer. Call it between two duty cycles.
+#[cold]
+pub fn publish_all_counters(core: &mut Core<impl Network, impl SegmentMemory, impl Service>) {
+    core.publish_counters();
+    core.publish_service_counters();
+    super::cluster::limits::measure_usage(core);
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Publishes the tail and the commit position. Release ordering makes the log bytes visible first.
     pub(super) fn share_positions(&mut self) {
@@ -113,7 +121,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let counters = &self.counters;
         words.hot_base.store(self.log.hot_base().0, Release);
         words.sessions.store(self.state.sessions().count() as u64, Relaxed);
-        words.packs_runs.store(self.packs().into(), Relaxed);
+        words.packs_runs.store(self.clients.pack_runs.into(), Relaxed);
         words.cluster_time.store(self.state.time().0, Relaxed);
         words.commands_applied.store(counters.commands_applied, Relaxed);
         words.back_pressure.store(counters.back_pressure, Relaxed);

@@ -83,7 +83,7 @@
 //!
 //! # Names in the code
 //!
-//! Released fields and variants cannot be renamed, so some have older words.
+//! Some fields and variants have other words than the manual.
 //!
 //! | Name | Standard term |
 //! |---|---|
@@ -113,13 +113,12 @@
 pub mod apply;
 pub mod clients;
 pub mod cluster;
-mod compat;
 mod core;
 pub mod core_parts;
 mod counters;
-mod follower;
+pub mod follower;
 mod invariants;
-mod leader;
+pub mod leader;
 pub mod maintenance;
 mod notify;
 mod observe;
@@ -131,15 +130,9 @@ mod stages;
 pub(crate) mod tests;
 pub mod waits;
 
-#[doc(hidden)]
-pub use self::compat::{
-    alone, controls, entering, matching, members, quorum, rejoin, retainer, snapshotter, take_over,
-};
 pub use self::core::{Core, Deadlines, Now, Start};
+pub use self::counters::publish_all_counters;
 pub use self::maintenance::replay::stop_in;
 pub use self::maintenance::replay::{Place, ReplayLog, Replayed};
 pub use self::observe::{Observation, RoleState};
 pub use self::settings::{CoreSettings, Peer};
-
-#[doc(hidden)]
-pub use self::RoleState as Doing;

@@ -26,9 +26,6 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// The largest message: a log entry, its position and its fingerprint.
 const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX + 8 + Fingerprint::BYTES;
 
-/// How nodes up to 0.1.3 refuse the session `*`. Their notice has no other sign of the cause.
-const UNKNOWN_STREAM: &str = "names no stream";
-
 /// Why a subscriber cannot continue. After an error, the next call tries again.
 ///
 /// For a subscriber of [`StreamName::ALL`], the numbers are overall numbers, as in its positions.
@@ -86,7 +83,7 @@ pub struct Follower {
     claim: Claim,
     /// Covers the messages before `start`.
     fingerprint: Fingerprint,
-    /// The current connection's answer to it. Nodes of version 0.1.1 send none, also with messages.
+    /// The current connection's answer to it.
     offered_fingerprint: Option<Fingerprint>,
     /// Each node with its refusal since the last successful login.
     nodes: Vec<(NodeId, Option<Refusal>)>,
@@ -243,9 +240,7 @@ impl Follower {
         }
         self.report_commit();
         let next = self.next_number();
-        // A node up to 0.1.3 ignores the notice for `*`, and would take a blank for the user's stream.
-        let session = if self.reads_all() { self.stream.as_str().as_bytes() } else { &[] };
-        Packet::Login { user, password, session, next }.append(&mut self.output);
+        Packet::Login { user, password, session: &[], next }.append(&mut self.output);
         Some(self.nodes[self.current].0)
     }
 
@@ -255,9 +250,7 @@ impl Follower {
             self.heartbeat_at = now.plus(HEARTBEAT_NS / 2);
             if self.output.is_empty() {
                 self.report_commit();
-                // A node before 0.1.5 knows only this notice.
-                let next = self.uncommitted.unwrap_or(self.next_number());
-                let read = format!("{READ_NOTICE}{next}");
+                let read = format!("{READ_NOTICE}{}", self.next_number());
                 Packet::Debug(read.as_bytes()).append(&mut self.output);
                 Packet::ClientHeartbeat.append(&mut self.output);
             }
@@ -359,7 +352,7 @@ impl Follower {
                     Some(Notice::Accepted { generation, last }) => {
                         self.offered = Some((generation, last));
                     }
-                    Some(Notice::Refused(refusal)) => break self.explain(refusal),
+                    Some(Notice::Refused(refusal)) => break refusal,
                     Some(Notice::NoLeader) if self.phase == Phase::LoggingIn => {
                         self.offer_is_stale = true;
                     }
@@ -393,9 +386,6 @@ impl Follower {
     /// Removes the fingerprint from the start of the current message. `None` if it is missing.
     #[inline]
     fn take_fingerprint(&mut self) -> Option<Fingerprint> {
-        if self.offered_fingerprint.is_none() {
-            return Some(Fingerprint::default());
-        }
         let &bytes = self.message().1.first_chunk()?;
         self.message.start += Fingerprint::BYTES;
         Some(Fingerprint::from_bytes(bytes))
@@ -407,20 +397,12 @@ impl Follower {
         self.stream == StreamName::ALL
     }
 
-    fn explain(&self, refusal: Refusal) -> Refusal {
-        if self.reads_all() && refusal.text.contains(UNKNOWN_STREAM) {
-            return Refusal::unavailable(
-                "reading all streams needs version 0.1.4; upgrade the node",
-            );
-        }
-        refusal
-    }
-
     fn accept(&mut self, next: u64) -> bool {
         let expected = next > 0 && [0, next].contains(&self.next_number());
-        let Some((generation, last)) = self.offered.filter(|_| expected) else { return false };
+        let offer = self.offered.zip(self.offered_fingerprint).filter(|_| expected);
+        let Some(((generation, last), fingerprint)) = offer else { return false };
         (self.start, self.claim) = (Start::At(next), Claim::Generation(generation));
-        self.fingerprint = self.offered_fingerprint.unwrap_or(self.fingerprint);
+        self.fingerprint = fingerprint;
         if !self.offer_is_stale {
             self.last_at_login.get_or_insert(last);
         }

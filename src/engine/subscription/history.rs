@@ -8,7 +8,7 @@ use super::notice::{Reason, Refusal};
 use super::soup::SESSION_BYTES;
 use quorate_base::frame::lineage::{TAG_BASE, derived_tag};
 use quorate_base::frame::output::StreamName;
-use quorate_base::types::{Generation, NodeId};
+use quorate_base::types::Generation;
 
 /// The part of a session name that holds the stream's name. The rest is the generation's tag.
 pub(super) const NAME_BYTES: usize = SESSION_BYTES - 2;
@@ -169,14 +169,6 @@ pub fn split_session(session: &[u8]) -> (Vec<u8>, Claim) {
         *sign = b'@';
     }
     (name, Claim::Tag([first, second]))
-}
-
-/// How releases up to 0.1.2 chose the second part of a generation that `node` forced.
-#[doc(hidden)]
-#[must_use]
-pub fn random_for_recovery(node: NodeId, random: u32) -> u32 {
-    let (base, id) = (DIGITS.len() as u32, u32::from(node.0));
-    if id < base { random % (u32::MAX / base) * base + id } else { random }
 }
 
 /// The counter makes 36 successive generations distinct. The second part of a forced one encodes the

@@ -120,7 +120,8 @@ impl Logins<'_> {
             resumed => resumed?,
         };
         if stream == StreamName::ALL && view.lineage.term_id() == 0 {
-            let text = "reading all streams needs feature level 4; run `quorate upgrade finalize`";
+            let text =
+                "the node cannot serve all streams until it has applied the start of a new term";
             return Err(NoStart::NotYet(Refusal::unavailable(text)));
         }
         if let Some(refusal) = objection {

@@ -1,7 +1,8 @@
 //! The datagrams of MoldUDP64 1.00, and the rules for answering retransmission requests.
 
 use core::net::IpAddr;
-use core::str::FromStr;
+
+use ipnetwork::IpNetwork;
 
 use super::history::{Claim, History, session_name, split_session};
 use super::soup::SESSION_BYTES;
@@ -144,45 +145,10 @@ pub fn end_of_session(old: Generation, history: &History) -> Header {
     Header { session, number: last.saturating_add(1), count: END_OF_SESSION }
 }
 
-/// An IP network such as `10.1.0.0/16`. An address without a prefix length is one host.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Network {
-    address: IpAddr,
-    prefix: u32,
-}
-
-impl Network {
-    #[must_use]
-    pub fn contains(self, address: IpAddr) -> bool {
-        let common = match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros()
-            }
-            (IpAddr::V6(own), IpAddr::V6(other)) => {
-                (own.to_bits() ^ other.to_bits()).leading_zeros()
-            }
-            _ => return false,
-        };
-        common >= self.prefix
-    }
-}
-
-impl FromStr for Network {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let (address, prefix) = text.split_once('/').map_or((text, None), |(a, b)| (a, Some(b)));
-        let address: IpAddr = address.parse().map_err(drop)?;
-        let bits = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Ok(bits), str::parse).map_err(drop)?;
-        if prefix <= bits { Ok(Self { address, prefix }) } else { Err(()) }
-    }
-}
-
 /// Admits requests from listed networks at a limited rate, with a burst of a tenth of a second.
 #[derive(Debug)]
 pub struct RequestFilter {
-    networks: Vec<Network>,
+    networks: Vec<IpNetwork>,
     interval_ns: u64,
     /// When all requests admitted so far would have been due.
     due: Nanos,
@@ -192,7 +158,7 @@ impl RequestFilter {
     const BURST_NS: u64 = 100 * Nanos::MILLISECOND;
 
     #[must_use]
-    pub fn new(networks: Vec<Network>, per_second: u64) -> Self {
+    pub fn new(networks: Vec<IpNetwork>, per_second: u64) -> Self {
         Self { networks, interval_ns: Nanos::SECOND / per_second.max(1), due: Nanos(0) }
     }
 
@@ -205,7 +171,7 @@ impl RequestFilter {
     }
 
     pub(super) fn is_listed(&self, from: IpAddr) -> bool {
-        self.networks.iter().any(|network| network.contains(from))
+        self.networks.iter().any(|network| network.contains(from.to_canonical()))
     }
 
     /// When the rate allows the next request.

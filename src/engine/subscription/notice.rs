@@ -35,7 +35,7 @@ pub enum Notice {
     /// From the server, before it accepts a login. `last` is the stream's newest number.
     Accepted { generation: Generation, last: u64 },
     /// From a server whose node is not current, before it accepts a login. Other nodes may have newer
-    /// messages. Version 0.1.1 sends it while idle instead.
+    /// messages.
     NoLeader,
     /// From the server, before it rejects a login or closes a connection.
     Refused(Refusal),

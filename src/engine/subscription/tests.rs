@@ -1,11 +1,10 @@
 use super::client::{Follower, SILENCE_NS, SubscribeError};
-use super::history::{
-    Claim, History, NoStart, Start, random_for_recovery, session_name, split_session,
-};
-use super::mold::{self, Answer, Datagram, END_OF_SESSION, Header, Network, RequestFilter};
+use super::history::{Claim, History, NoStart, Start, session_name, split_session};
+use super::mold::{self, Answer, Datagram, END_OF_SESSION, Header, RequestFilter};
 use super::notice::{Notice, Reason, Refusal};
 use super::server::{Connection, Phase, Timeouts};
 use super::soup::{Malformed, PAYLOAD_BYTES_MAX, Packet};
+use quorate_base::frame::lineage::Fingerprint;
 use quorate_base::frame::output::StreamName;
 use quorate_base::limits::GENERATIONS_KEPT;
 use quorate_base::types::{Generation, Nanos, NodeId};
@@ -108,17 +107,6 @@ fn resuming_needs_a_generation_if_streams_started_after_a_recovery() {
 }
 
 #[test]
-fn recoveries_on_different_nodes_have_different_session_names() {
-    let mut names = std::collections::BTreeMap::new();
-    for node in (0..36).map(NodeId) {
-        for random in (0..100).chain(u32::MAX - 100..=u32::MAX) {
-            let generation = Generation { counter: 2, random: random_for_recovery(node, random) };
-            assert_eq!(*names.entry(session_name(TRADES, generation)).or_insert(node), node);
-        }
-    }
-}
-
-#[test]
 fn partial_login_does_not_extend_the_login_deadline() {
     let mut connection = Connection::new(TIMEOUTS, second(0));
     connection.receive(b"\0\x01R\0\x2fL", second(4));
@@ -155,7 +143,10 @@ fn log_in(follower: &mut Follower, history: &History, now: Nanos) -> Connection 
     server.receive(&login, now);
     let request = server.request().unwrap();
     match history.resolve(request.start, request.claim) {
-        Ok(next) => server.accept(history, next, now),
+        Ok(next) => {
+            server.confirm_fingerprint(Fingerprint::default());
+            server.accept(history, next, now);
+        }
         Err(NoStart::Refused(refusal) | NoStart::NotYet(refusal)) => server.refuse(refusal, now),
     }
     server
@@ -181,9 +172,9 @@ fn deliver(
 fn node_knows_what_a_subscriber_has_read_until_that_leaves_in_order() {
     let mut follower = follower(Start::Oldest);
     let mut server = log_in(&mut follower, &history(), second(0));
-    server.push(b"read");
+    server.push_with(Fingerprint::default(), b"read");
     deliver(&mut follower, server.pending(), second(0)).unwrap();
-    server.push(b"in the socket");
+    server.push_with(Fingerprint::default(), b"in the socket");
     server.receive(follower.pending(second(1)), second(1));
     server.close();
     assert_eq!(server.unread_from(), Some(6));
@@ -196,16 +187,16 @@ fn message_that_a_silent_node_began_is_read_whole_from_the_next() {
     let large: Vec<u8> = (0..3 * PAYLOAD_BYTES_MAX).map(|index| index as u8).collect();
     let mut follower = follower(Start::Oldest);
     let mut first = log_in(&mut follower, &history(), second(0));
-    first.push(b"");
-    first.push(&large);
+    first.push_with(Fingerprint::default(), b"");
+    first.push_with(Fingerprint::default(), &large);
     assert_eq!(
         deliver(&mut follower, &first.pending()[..99_999], second(0)),
         Ok(vec![(5, vec![])])
     );
     follower.idle(Nanos(SILENCE_NS)).unwrap();
     let mut other = log_in(&mut follower, &history(), second(3));
-    other.push(&large);
-    other.push(b"x");
+    other.push_with(Fingerprint::default(), &large);
+    other.push_with(Fingerprint::default(), b"x");
     let messages = deliver(&mut follower, other.pending(), second(3));
     assert_eq!(messages, Ok(vec![(6, large), (7, b"x".to_vec())]));
     assert_eq!((follower.node(), follower.generation()), (Some(NodeId(1)), Some(NEW)));
@@ -251,6 +242,18 @@ fn message_that_may_return_is_unavailable_and_not_too_old() {
 }
 
 #[test]
+fn follower_leaves_a_node_that_confirms_no_fingerprint() {
+    let mut follower = follower(Start::At(99));
+    follower.connect(b"-", b"", second(0)).unwrap();
+    let mut server = Connection::new(TIMEOUTS, second(0));
+    server.receive(follower.pending(second(0)), second(0));
+    server.accept(&history(), 99, second(0));
+    server.push(&[7; 2 * Fingerprint::BYTES]);
+    assert_eq!(deliver(&mut follower, server.pending(), second(0)), Ok(vec![]));
+    assert!(!follower.is_connected());
+}
+
+#[test]
 fn follower_leaves_a_node_without_a_leader() {
     let mut follower = follower(Start::New);
     let mut server = log_in(&mut follower, &history(), second(0));
@@ -271,8 +274,9 @@ fn follower_is_not_caught_up_at_the_end_of_a_stale_node() {
     let mut stale = Connection::new(TIMEOUTS, second(0));
     stale.receive(follower.pending(second(0)), second(0));
     stale.warn_of_staleness();
+    stale.confirm_fingerprint(Fingerprint::default());
     stale.accept(&history(), 99, second(0));
-    stale.push(b"old");
+    stale.push_with(Fingerprint::default(), b"old");
     stale.refuse(Refusal::unavailable("no quorum"), second(0));
     assert_eq!(deliver(&mut follower, stale.pending(), second(0)).unwrap().len(), 1);
     assert!(!follower.is_caught_up());
@@ -319,8 +323,17 @@ fn setting_output_mold_requests_per_second() {
     assert!(!filter.admit([10, 2, 0, 1].into(), second(1)));
     let times = (0..2000).map(|ms| second(1).plus(ms * Nanos::MILLISECOND));
     assert_eq!(times.filter(|&now| filter.admit([10, 1, 9, 9].into(), now)).count(), 210);
-    for invalid in ["10.0.0.0/33", "10.0/8", "host", "10.0.0.0/"] {
-        assert!(invalid.parse::<Network>().is_err(), "{invalid}");
+}
+
+#[test]
+fn mold_requests_are_admitted_from_listed_networks_and_hosts() {
+    let networks = ["10.1.2.3/16", "192.0.2.7", "fd00::/8"].map(|text| text.parse().unwrap());
+    let filter = RequestFilter::new(networks.into(), 100);
+    let is_listed = |address: &str| filter.is_listed(address.parse().unwrap());
+    assert_eq!(["10.1.0.0", "::ffff:10.1.9.9", "192.0.2.7", "fd12::1"].map(is_listed), [true; 4]);
+    assert_eq!(["10.2.0.0", "192.0.2.8", "fe80::1"].map(is_listed), [false; 3]);
+    for invalid in ["10.0.0.0/33", "10.0/8", "010.0.0.0/8", "host", "10.0.0.0/"] {
+        assert!(invalid.parse::<ipnetwork::IpNetwork>().is_err(), "{invalid}");
     }
 }
 

@@ -24,25 +24,15 @@
 
 pub mod auth;
 pub mod channel;
-mod compat;
 pub mod stream;
 
 pub use channel::buffers::ChannelRefusal;
 pub use channel::endpoint::{ChannelEnd, ChannelError, EndSettings};
 pub use channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
-#[doc(hidden)]
-pub use compat::*;
 pub use quorate_base::prng;
-// Released as `quorate::stream::transport`.
+// A custom transport finds `DatagramHeader` below `quorate::stream::transport`.
 pub use stream as transport;
 pub use stream::flow::{Pace, Report};
 pub use stream::nak::Medium;
 pub use stream::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
 pub use stream::sender::{NakOutcome, Sender, SenderSettings, Transmit};
-
-#[doc(hidden)]
-pub use self::{
-    ChannelEnd as LaneEnd, ChannelError as LaneError, ChannelIndex as LaneIndex,
-    ChannelRefusal as LaneRefusal, ChannelTable as NodeLanes,
-    ChannelTableSettings as LanesSettings,
-};

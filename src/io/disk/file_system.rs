@@ -36,6 +36,11 @@ pub(crate) fn is_in_memory(file: &File) -> bool {
     magic(file) == Some(libc::TMPFS_MAGIC.into())
 }
 
+/// Whether the file is on XFS.
+pub(super) fn is_on_xfs(file: &File) -> bool {
+    magic(file) == Some(XFS_MAGIC)
+}
+
 /// Whether the file system is known to reuse a file's blocks. Snapshots prevent that on btrfs and ZFS.
 pub(crate) fn overwrites_in_place(file: &File) -> bool {
     [Some(libc::EXT4_SUPER_MAGIC.into()), Some(XFS_MAGIC)].contains(&magic(file))

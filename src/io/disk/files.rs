@@ -2,7 +2,7 @@
 
 use core::num::NonZeroU64;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,11 +15,9 @@ use super::links;
 use super::ownership::Owner;
 use super::recyclable::{can_recycle, open_pinned};
 use crate::process::background;
+use quorate_journal::space::is_full;
 use quorate_journal::state::node_state::BootId;
 use quorate_journal::{Disk, DurableFile, parse_segment_name};
-
-#[doc(hidden)]
-pub use self::{DiskFile as HostFile, FileDisk as HostDisk};
 
 /// Name of the file whose lock says that a node owns the directory; it holds the node's process id.
 pub const LOCK_NAME: &str = "lock";
@@ -28,6 +26,10 @@ const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// The bytes that a background thread reserves at a time. A memory file system allocates every
 /// reserved page immediately, which is slow.
 const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
+/// The space that a start needs besides a segment. XFS needs several hundred KiB to create even an empty file.
+const START_BYTES: u64 = 1024 * 1024;
+/// The least space that is worth keeping for a start. In memory it is enough for the small files.
+const START_PIECE_BYTES: u64 = 64 * 1024;
 
 /// The default [`Disk`]: a data directory, locked against other processes until the last clone is
 /// dropped.
@@ -35,7 +37,7 @@ const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
 pub struct FileDisk {
     directory: PathBuf,
     owner: Owner,
-    _lock: Arc<Held>,
+    lock: Arc<Held>,
 }
 
 /// A locked file that is unlocked on drop, even if a newly forked child still has a copy of the
@@ -121,10 +123,34 @@ impl FileDisk {
             Err(TryLockError::Error(error)) => return Err(host(&path)(error)),
         }
         if write_pid {
-            lock.set_len(0).map_err(host(&path))?;
-            lock.write_all(format!("{}\n", std::process::id()).as_bytes()).map_err(host(&path))?;
+            match record_process(&lock) {
+                // The lock holds without the process id.
+                Err(error) if is_full(&error) => lock.set_len(0),
+                recorded => recorded,
+            }
+            .map_err(host(&path))?;
         }
-        Ok(Self { directory: directory.to_owned(), owner, _lock: Arc::new(Held(lock)) })
+        Ok(Self { directory: directory.to_owned(), owner, lock: Arc::new(Held(lock)) })
+    }
+
+    /// Allocates space beyond the end of the lock file. The next [`FileDisk::open`] frees it, so that a node can rewrite a
+    /// segment after a crash, and create its socket and its small files, even if the disk has become full.
+    #[doc(hidden)]
+    pub fn keep_space_for_a_start(&self, segment_bytes: u64) {
+        let Held(lock) = &*self.lock;
+        let small_bytes = if is_in_memory(lock) { START_PIECE_BYTES } else { START_BYTES };
+        let wanted = segment_bytes + small_bytes;
+        let mut kept = 0;
+        let mut piece = wanted;
+        // A nearly full disk gives what it has.
+        while piece >= START_PIECE_BYTES {
+            if fallocate(lock, FallocateFlags::KEEP_SIZE, kept, piece).is_ok() {
+                kept += piece;
+                piece = piece.min(wanted - kept);
+            } else {
+                piece /= 2;
+            }
+        }
     }
 
     /// The free space of its file system, in bytes.
@@ -147,6 +173,13 @@ impl FileDisk {
             self.owner.create_directory(&self.directory.join(&name[..end]), 0o777)
         })
     }
+}
+
+/// Overwrites the process id in place, which needs no new block, and frees the space beyond it.
+fn record_process(lock: &File) -> io::Result<()> {
+    let line = format!("{}\n", std::process::id());
+    lock.write_all_at(line.as_bytes(), 0)?;
+    lock.set_len(line.len() as u64)
 }
 
 /// The process that has locked `directory`, if it is visible from here. Trying the lock instead could

@@ -1,5 +1,7 @@
 //! Files: the data directory, backups and archives.
 
+#[doc(hidden)]
+pub mod allocation;
 pub mod archive;
 pub mod backup_folder;
 pub mod custom_storage;

@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use super::allocation::allocate_as_written;
 use super::file_system::explain_creation;
 use super::links;
 use super::unfinished::UnfinishedPath;
@@ -53,6 +54,7 @@ impl Owner {
     pub(crate) fn create(self, options: &OpenOptions, path: &Path, mode: u32) -> io::Result<File> {
         let file = options.clone().create_new(true).mode(mode).open(links::entry(path)?);
         let file = file.map_err(|error| explain_creation(path, error))?;
+        allocate_as_written(&file);
         self.assign(&file)?;
         Ok(file)
     }

@@ -29,9 +29,6 @@ use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::Position;
 use quorate_journal::{HotTier, parse_segment_name, segment_name};
 
-#[doc(hidden)]
-pub use self::MappedHotTier as HostHotTier;
-
 /// Name of the file in the data directory that says where the hot tier is.
 pub const HOT_PATH_FILE: &str = "hot.path";
 /// Name of the file in the tier that holds its identity and its lock.

@@ -4,7 +4,6 @@
 //! Every request is best effort. If the host denies one, the caller logs a warning.
 #![allow(unsafe_code)]
 
-use core::ffi::CStr;
 use core::fmt;
 use core::mem::{size_of, zeroed};
 use std::fs::{self, File};
@@ -170,21 +169,6 @@ pub(super) fn stand_back() -> Result<(), Refused> {
     Err(Refused::host("batch scheduling".to_owned(), &io::Error::last_os_error()))
 }
 
-/// Gives the calling thread a name for the host's tools; what is beyond 15 bytes is cut off.
-///
-/// # Errors
-/// The host does not take it.
-pub fn name_thread(name: &str) -> Result<(), Refused> {
-    let mut text = [0_u8; 16];
-    let bytes = name.bytes().take_while(|&byte| byte != 0);
-    for (place, byte) in text[..15].iter_mut().zip(bytes) {
-        *place = byte;
-    }
-    let text = CStr::from_bytes_until_nul(&text).expect("the last byte is zero");
-    rustix::thread::set_name(text)
-        .map_err(|error| Refused::host(format!("thread name {name}"), &error.into()))
-}
-
 /// How long a thread has run, and has been ready and waited for a CPU, in total.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RunTimes {
@@ -290,17 +274,6 @@ mod tests {
             let refused = pin_thread(CPUS_MAX - 1).unwrap_err();
             assert!(refused.why.contains(&format!("[{cpu}]")), "{refused}");
             assert!(pin_thread(usize::MAX).is_err());
-        })
-        .join()
-        .unwrap();
-    }
-
-    #[test]
-    fn names_reach_the_host() {
-        thread::spawn(|| {
-            name_thread("a name of more than 15").unwrap();
-            let path = format!("/proc/self/task/{}/comm", this_thread().0);
-            assert_eq!(fs::read_to_string(path).unwrap(), "a name of more \n");
         })
         .join()
         .unwrap();

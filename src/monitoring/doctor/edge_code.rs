@@ -35,8 +35,7 @@ pub(super) fn checks(settings: &Settings) -> Vec<Check> {
             }
         }
         _ if serves_edges => {
-            checks
-                .push(Check::unknown(NAME, "the leader does not answer, or runs an older release"));
+            checks.push(Check::unknown(NAME, "the leader does not answer"));
         }
         _ => {}
     }
@@ -50,10 +49,7 @@ fn judge(edge: &Edge) -> Check {
         return Check::note(NAME, about("not connected, so its code is unknown"), CONNECT);
     }
     let Some(code) = &edge.code else {
-        return Check::unknown(
-            NAME,
-            about("no report; that needs release 0.1.6 and feature level 8"),
-        );
+        return Check::unknown(NAME, about("it has not reported yet"));
     };
     let other = code.running.iter().find(|commit| code.checked_out.as_ref() != Some(*commit));
     match &code.problem {

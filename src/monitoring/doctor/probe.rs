@@ -22,9 +22,7 @@ use quorate_io::net::multicast::MulticastSettings;
 use quorate_io::net::probe_socket;
 use quorate_transport::auth::authenticator::Authenticator;
 use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
-use quorate_transport::channel::local_read::{
-    ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody,
-};
+use quorate_transport::channel::local_read::{ANY_AGE_NS, LocalAnswerBody, LocalQueryBody};
 use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, parse};
 
 /// Interval at which an unanswered probe is repeated.
@@ -66,8 +64,6 @@ pub(super) struct DataReply {
     pub(super) node: NodeId,
     /// This host's client keys verify the answer.
     pub(super) verified: bool,
-    /// The node is recent enough to answer diagnostic requests.
-    pub(super) answers_diagnostics: bool,
 }
 
 /// An answer from a control port.
@@ -153,7 +149,6 @@ impl Prober {
         let reply = DataReply {
             node: header.node()?,
             verified: encrypted || self.guard().admit(bytes, |_| true).is_some(),
-            answers_diagnostics: answer.reserved & ANSWERS_DIAGNOSTICS != 0,
         };
         Some((answer.nonce.get(), reply))
     }

@@ -54,8 +54,7 @@ impl Survey<'_> {
         self.probe_multicast(&mut observed);
 
         let answers_data = own_data.is_ok();
-        let too_old = own_data.is_ok_and(|reply| !reply.answers_diagnostics);
-        let own_control = if running && !too_old { self.ask_own_node(&observed) } else { None };
+        let own_control = if running { self.ask_own_node(&observed) } else { None };
         let own_info = own_control.as_ref().and_then(ControlReply::info);
         let mut checks = vec![match own_control.as_ref().map(|it| &it.reply) {
             _ if !running => local::stopped_node(self.settings, self.own),
@@ -130,13 +129,10 @@ impl Survey<'_> {
     fn probe(&self, peer: &Peer, running: bool) -> Observed {
         let (prober, own) = (&self.prober, self.own);
         let data = prober.data_port(self.source(own.data), peer.data);
-        // An old node would log a diagnostic request as garbage.
-        let too_old = data.as_ref().is_ok_and(|reply| !reply.answers_diagnostics);
         let expected = running.then_some(own.node);
-        let ask =
-            || prober.control_port(self.source(own.control), peer.control, expected.as_slice());
-        let control = (!too_old).then(ask);
-        let info = control.as_ref().and_then(|reply| reply.as_ref().ok()?.info());
+        let control =
+            prober.control_port(self.source(own.control), peer.control, expected.as_slice());
+        let info = control.as_ref().ok().and_then(ControlReply::info);
         let credentials = self.credentials.as_ref().filter(|_| info.is_none_or(|info| info.tls));
         let from = self.source(own.catch_up);
         let catch_up = catch_up::probe(from, peer.node, peer.catch_up, credentials, prober.timeout);
@@ -148,7 +144,7 @@ impl Survey<'_> {
         // TCP always answers from the address that was called, so it shows that the peer is up.
         let peer_source = if catch_up.is_err() {
             None
-        } else if control == Some(Err(Failure::Silent)) {
+        } else if control == Err(Failure::Silent) {
             let seen = prober.other_control_source(self.source(own.control), peer.control);
             seen.map(|seen| WrongSource { seen, listed: peer.control.ip() })
         } else if data == Err(Failure::Silent) && info.is_some() {

@@ -5,7 +5,6 @@ use quorate_admin::client::AdminClient;
 use quorate_admin::members::Members;
 use quorate_admin::protocol::Request;
 use quorate_admin::status::{Histories, Status};
-use quorate_base::frame::levels::Capability;
 use quorate_sdk::config::Settings;
 
 /// The checks that need the running local node.
@@ -14,14 +13,10 @@ pub(super) fn checks(settings: &Settings) -> impl Iterator<Item = Check> {
     let status: Option<Status> = node.ask(&Request::Status).ok();
     let members: Option<Members> = node.ask(&Request::Members).ok();
     let history = status.as_ref().and_then(|it| history(&it.histories));
-    let upgrade = status.as_ref().and_then(|it| it.upgrade.as_ref());
-    let level = upgrade.map_or(0, |it| it.feature_level);
-    // The release that has this level also knows `node.bootstrap`, and no earlier one can return.
-    let is_finalized = Capability::MarkedTieBreaker.is_enabled_at(level);
-    let bootstrap = status.and_then(|_| bootstrap(settings.node.bootstrap, is_finalized));
+    let bootstrap = status.map(|_| bootstrap(settings.node.bootstrap));
     let always_slave = members.and_then(|it| {
         let voters = it.members.iter().filter(|it| it.member.role.as_deref() == Some("voter"));
-        always_slave(voters.count(), &it.fixed_slave_voters, is_finalized)
+        always_slave(voters.count(), &it.fixed_slave_voters)
     });
     history.into_iter().chain(bootstrap).chain(always_slave)
 }
@@ -35,17 +30,17 @@ fn history(histories: &Histories) -> Option<Check> {
     Some(Check::note("history", detail, histories.next.as_deref()?))
 }
 
-fn bootstrap(may_bootstrap: bool, is_finalized: bool) -> Option<Check> {
+fn bootstrap(may_bootstrap: bool) -> Check {
     const NAME: &str = "bootstrap";
     if !may_bootstrap {
-        return Some(Check::good(NAME, "with an empty disk, this node creates no cluster"));
+        return Check::good(NAME, "with an empty disk, this node creates no cluster");
     }
     let detail = "if all voters start with empty disks, they create a second, empty cluster";
     let fix = "set node.bootstrap = false on every node, now that the cluster exists";
-    is_finalized.then(|| Check::note(NAME, detail, fix))
+    Check::note(NAME, detail, fix)
 }
 
-fn always_slave(voters: usize, fixed: &[u16], is_finalized: bool) -> Option<Check> {
+fn always_slave(voters: usize, fixed: &[u16]) -> Option<Check> {
     let first = fixed.first()?;
     let detail = format!(
         "the always-slave nodes {fixed:?} keep their votes when they are lost, so a power loss on \
@@ -53,9 +48,8 @@ fn always_slave(voters: usize, fixed: &[u16], is_finalized: bool) -> Option<Chec
     );
     let demote = "run `quorate member demote N` until no always-slave node votes";
     let fix = if voters.saturating_sub(fixed.len()).is_multiple_of(2) {
-        let finalize = if is_finalized { "" } else { "finalize the upgrade, " };
         format!(
-            "{finalize}{demote}, and then `quorate member promote {first}`, which makes \
+            "{demote}, and then `quorate member promote {first}`, which makes \
              it a tie-breaker that votes only while it answers"
         )
     } else {
@@ -71,19 +65,9 @@ mod tests {
     #[test]
     fn tie_breaker_is_advised_only_beside_an_even_number_of_main_voters() {
         let promotes =
-            |voters, fixed| Some(always_slave(voters, fixed, true)?.fix?.contains("promote 3"));
+            |voters, fixed| Some(always_slave(voters, fixed)?.fix?.contains("promote 3"));
         assert_eq!(promotes(5, &[3, 4]), Some(false));
         assert_eq!(promotes(3, &[3]), Some(true));
         assert_eq!(promotes(3, &[]), None);
-    }
-
-    #[test]
-    fn advice_fits_the_state_of_the_upgrade() {
-        assert!(bootstrap(true, false).is_none());
-        assert!(bootstrap(true, true).unwrap().fix.unwrap().contains("node.bootstrap = false"));
-        for is_finalized in [false, true] {
-            let fix = always_slave(3, &[3], is_finalized).unwrap().fix.unwrap();
-            assert_eq!(fix.contains("finalize"), !is_finalized);
-        }
     }
 }

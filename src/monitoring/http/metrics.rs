@@ -59,7 +59,7 @@ pub(super) fn render(
     page.metric("http_refusals_total", "Refused HTTP requests and connections.")
         .by("reason", http_refusals.iter().copied());
     fix_sessions(&mut page, sample);
-    page.text
+    page.into_text()
 }
 
 /// What is known of a node before its control thread has answered.
@@ -70,7 +70,7 @@ pub(super) fn render_unsampled(identity: &Identity, disk_stalled: bool) -> Strin
     if disk_stalled {
         disk_state(&mut page, "stalled");
     }
-    page.text
+    page.into_text()
 }
 
 /// The rows of a counter table.

@@ -6,7 +6,7 @@ use quorate_admin::status::Role;
 use quorate_admin::telemetry::counters;
 use quorate_admin::vitals::{Phase, Reading};
 use quorate_base::link::{Layout, SharedWords};
-use quorate_control::disk::DiskState;
+use quorate_control::monitor::disk::DiskState;
 
 const PHASES: [(&str, Phase); 7] = [
     ("resolving", Phase::Resolving),
@@ -28,7 +28,7 @@ pub(super) fn render(vitals: &Reading) -> String {
         .optional(vitals.replay.map(|(_, goal)| goal));
     page.metric("control_cycle_age_seconds", "Time since the control thread's last duty cycle.")
         .optional(vitals.control_age_ns.map(seconds));
-    page.text
+    page.into_text()
 }
 
 /// A stuck control thread's last sample, with the current counters. `None` if the node does not run.

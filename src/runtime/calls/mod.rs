@@ -71,7 +71,7 @@ pub struct Call {
 ///
 /// Only the leader makes calls. The service gets exactly one command for each event, with the
 /// session 0. The other system may see a call again after a crash, with the same [`Call::key`].
-/// Calls wait until the cluster is at feature level 6. From level 7, they are held after a recovery that
+/// Calls are held after a recovery that
 /// may have lost entries, until an operator decides with the subcommand `calls`.
 ///
 /// ```

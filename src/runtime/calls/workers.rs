@@ -38,8 +38,7 @@ struct Pool {
 pub(super) fn start(plan: Plan, events: EventReceiver) -> io::Result<()> {
     let Plan { handlers, results, retry } = plan;
     if results.is_some() {
-        // Asking tells the node that its program makes calls, even before the first event.
-        let _ = events.takes_results();
+        events.announce_results();
     }
     let schedule = Mutex::new(Some(Schedule::default()));
     let pool = Arc::new(Pool { events, results, retry, schedule, changed: Condvar::new() });
@@ -85,13 +84,6 @@ impl Pool {
             };
             let mut lane = 0;
             if let Some(results) = &self.results {
-                let waits = || !self.events.takes_results() && self.events.is_current(delivery);
-                if waits() {
-                    complain(&"calls wait for feature level 6; run `upgrade finalize`");
-                }
-                while waits() {
-                    thread::sleep(10 * LEADER_CHECK);
-                }
                 // Without its key, this event may belong before any later one.
                 let mut reports = (0_u32..).map(|failures| failures % 12 == 0);
                 while self.events.is_current(delivery) {

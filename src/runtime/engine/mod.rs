@@ -252,8 +252,8 @@ impl<E: Environment> EngineBuilder<E> {
     ///
     /// Until then, [`open`](Self::open) fails with
     /// [`SyncedEntriesLost`](quorate_journal::recovery::RecoveryError::SyncedEntriesLost) or
-    /// [`Damage`](quorate_journal::recovery::RecoveryError::Damage). This call does what `quorate recover
-    /// --accept-loss` does, also on a custom storage. **Acknowledged commands are lost**, so make it only
+    /// [`Damage`](quorate_journal::recovery::RecoveryError::Damage). This call does what `quorate recover`
+    /// does, also on a custom storage. **Acknowledged commands are lost**, so make it only
     /// on an operator's decision, and never at every start.
     ///
     /// Prefer [`accept_loss_with`](Self::accept_loss_with). Without the service, damage before a snapshot

@@ -3,9 +3,7 @@
 use core::any::Any;
 use core::ops::RangeInclusive;
 use std::io::{self, Read, Write};
-use std::sync::Arc;
 
-use quorate_machine::service::built_in::feature_gate::FeatureGate;
 use quorate_machine::service::fix_acceptor::FixAcceptor;
 use quorate_machine::service::schema::TypeFaults;
 use quorate_machine::service::{
@@ -55,7 +53,6 @@ impl Service for AnyService {
         fn state_hash() -> u64;
         fn capacity(index: usize) -> Option<Capacity>;
         fn faults_in_use() -> Option<TypeFaults>;
-        fn feature_gate() -> Option<Arc<FeatureGate>>;
     }
     forward! { &mut self:
         fn set_version(version: u32);

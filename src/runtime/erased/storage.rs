@@ -54,7 +54,6 @@ impl DurableFile for AnyFile {
     }
     forward! { &mut self:
         fn write_at(bytes: &[u8], offset: u64) -> io::Result<()>;
-        fn write_together(writes: &[(&[u8], u64)]) -> io::Result<()>;
         fn sync() -> io::Result<()>;
         fn set_length(length: u64) -> io::Result<()>;
         fn reserve(length: u64) -> bool;

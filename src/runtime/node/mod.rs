@@ -23,7 +23,6 @@ use crossbeam_channel::Receiver;
 use self::control::Ended;
 pub use self::recovery::readdress::readdress;
 pub use self::recovery::skip_files::{PauseError, pause_before};
-pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::start::application::Application;
 use self::start::open::Handles;
 pub use self::start::open::OWN_NAMES;
@@ -129,7 +128,7 @@ impl Node {
     /// Returns a receiver of all the node's events since its start.
     ///
     /// The node never waits for the reader. Up to 1,024 unread events are kept; further ones are dropped, and
-    /// [`EventCode::EVENTS_DROPPED`](quorate_control::event_code::EventCode::EVENTS_DROPPED) later reports how many.
+    /// [`EventCode::EVENTS_DROPPED`](quorate_control::event::code::EventCode::EVENTS_DROPPED) later reports how many.
     /// All receivers share one queue, so each event goes to one of them. The channel disconnects when the node has stopped.
     #[must_use]
     pub fn events(&self) -> Receiver<NodeEvent> {

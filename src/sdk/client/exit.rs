@@ -128,18 +128,6 @@ extern "C" fn forget_parent() {
     }
 }
 
-/// Warns, once in a process, that a session was resumed below feature level 5.
-#[cold]
-pub(super) fn warn_of_unfenced_resume() {
-    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-    if !HAS_WARNED.swap(true, Relaxed) {
-        warn(
-            "a session was resumed, but the cluster cannot stop its earlier client or compare resent \
-             commands until its upgrade is finalized; run `quorate upgrade status`",
-        );
-    }
-}
-
 /// Says why a named session still waits. All the sessions of a process share one warning a minute.
 #[cold]
 pub(super) fn warn_of_waiting(name: &str, cause: &str) {

@@ -56,7 +56,7 @@ pub struct ClientConfig {
     pub timeout: Duration,
     /// How long after its call a command may still enter the log. A later one is rejected with
     /// [`EXPIRED`](quorate_machine::service::Rejection::EXPIRED), and is never applied. Keep it well below `timeout`.
-    /// It needs feature level 8, and the default is no limit.
+    /// The default is no limit.
     ///
     /// It applies to the clients that have a thread. With a [`UdpClient`], use
     /// [`Client::send_before`](quorate_client::raw::Client::send_before).
@@ -88,7 +88,7 @@ pub struct ClientConfig {
     pub stop_on_expiry: bool,
     /// Whether a [`Client`](crate::client::shared::Client) refuses all later commands once one was not sent, was
     /// lost with its session, or was rejected by the engine. The commands that reach the log are then
-    /// always a prefix of the calls. From feature level 6, the cluster also rejects the commands that
+    /// always a prefix of the calls. The cluster also rejects the commands that
     /// were in flight behind a rejected one. The service's own rejection does not stop the client,
     /// nor does a missed deadline. The default is `false`.
     pub strict_order: bool,
@@ -254,7 +254,6 @@ impl ClientConfig {
             trust_file: self.trust.as_ref().map(|_| "trust.pem".to_owned()),
             name: None,
             in_flight_max: None,
-            // Clients of 0.1.0 reject keys that they do not know.
             shared_memory: (!self.shared_memory).then_some(false),
             gather: (!self.gathers).then_some(false),
             datagram_bytes: self.datagram_bytes,

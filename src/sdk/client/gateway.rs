@@ -17,8 +17,6 @@ use quorate_client::{ClientState, Gateway, SessionEvent, SessionKey, SessionOpti
 use quorate_io::clock::SystemClock;
 use quorate_io::net::udp::UdpNetwork;
 
-const NEEDS_UPGRADE: &str = "a gateway needs cluster feature level 4; upgrade every node";
-
 /// Many sessions over one socket.
 ///
 /// ```no_run
@@ -97,19 +95,14 @@ impl<N: LiveNetwork> UdpGateway<N> {
     /// Polls until the channel is open. It drops events, so call it before you open sessions.
     ///
     /// # Errors
-    /// As [`UdpClient::connect`], or the group is still below feature level 4 after `timeout_ns`.
+    /// As [`UdpClient::connect`].
     pub fn connect(&mut self, timeout_ns: u64) -> Result<(), ConnectError> {
-        let (deadline, mut is_old) = (self.now().plus(timeout_ns), false);
+        let deadline = self.now().plus(timeout_ns);
         while self.gateway.channel_state() != ClientState::Open {
             check_credential(&self.gateway.channel)?;
-            is_old |= self.gateway.awaits_upgrade();
             if self.now() >= deadline {
                 let state = self.gateway.channel_state();
-                return Err(if is_old {
-                    ConnectError::Environment(NEEDS_UPGRADE.into())
-                } else {
-                    ConnectError::NoLeader { state, waited_ns: timeout_ns }
-                });
+                return Err(ConnectError::NoLeader { state, waited_ns: timeout_ns });
             }
             self.turn_within(deadline.since(self.now()), |_, _| {});
         }
@@ -166,8 +159,7 @@ impl<N: LiveNetwork> UdpGateway<N> {
     /// See [`UdpClient::diagnosis`].
     #[must_use]
     pub fn diagnosis(&self) -> Option<String> {
-        let upgrade = self.gateway.awaits_upgrade().then(|| NEEDS_UPGRADE.to_owned());
-        upgrade.or_else(|| diagnose(&self.gateway.channel, self.named.as_ref()))
+        diagnose(&self.gateway.channel, self.named.as_ref())
     }
 
     /// Closes all sessions and the channel, waiting at most `timeout_ns` nanoseconds.

@@ -54,8 +54,6 @@ struct Session {
     events: EventSender,
     /// The program has yet to read the result of its takeover, so the session is not its to close.
     is_taking_over: bool,
-    /// It has a ticket to resume, and has not connected yet.
-    is_resuming: bool,
     /// The session timeout that the program asked for.
     asked_timeout_ns: u64,
 }
@@ -101,12 +99,6 @@ impl Session {
             None => self.host.poll(store),
         };
         while let Some(event) = self.host.next_event() {
-            if matches!(event, ClientEvent::Connected(_))
-                && std::mem::take(&mut self.is_resuming)
-                && !self.host.client.is_fenced()
-            {
-                exit::warn_of_unfenced_resume();
-            }
             if let Some(timeout_ns) = self.host.client.session_timeout_ns() {
                 exit::warn_if_shortened(self.asked_timeout_ns, timeout_ns);
             }
@@ -194,7 +186,6 @@ impl PolledClient {
             answers: Answers::new(),
             events: EventSender::new(),
             is_taking_over: config.take_over.is_some(),
-            is_resuming: config.resume.is_some(),
             asked_timeout_ns: nanoseconds(config.session_timeout),
         };
         let events = session.events.receiver();
@@ -334,12 +325,7 @@ impl PolledClient {
         if stored > 0 && stored + session.host.client.unanswered() >= self.in_flight_max {
             return Err(Refusal::BackPressured);
         }
-        let mut request = queue(&mut session.host);
-        if request == Err(Refusal::NO_DEADLINES) {
-            // The leader's notice of a finalized upgrade may have arrived since the last poll.
-            session.poll(None);
-            request = queue(&mut session.host);
-        }
+        let request = queue(&mut session.host);
         self.seemed_closed = session.state() != ClientState::Open;
         let request = request?;
         if let Request::Command(number) = request {

@@ -14,8 +14,7 @@ use quorate_client::raw::READS_MAX;
 use quorate_client::{ReadConsistency, ReadOutcome, ReadRefusal};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
-use quorate_machine::service::schema::{RECORDED_SCHEMA_QUERY, SCHEMA_ANSWER};
-use quorate_machine::typed::Schema;
+use quorate_machine::service::schema::RECORDED_SCHEMA_QUERY;
 
 /// The pause after every node has failed once.
 const RETRY: Duration = Duration::from_millis(100);
@@ -49,13 +48,7 @@ enum DataPortError {
 /// Asks each node once for the schema that the log has recorded. The answer is empty if the service has no
 /// schema. The data ports need the client key. The output ports also accept a credential.
 pub fn ask_once(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, SchemaError> {
-    let recorded = from_data_ports(config, RECORDED_SCHEMA_QUERY, deadline).and_then(|answer| {
-        if answer.starts_with(SCHEMA_ANSWER) {
-            return Ok(answer);
-        }
-        // A node before 0.1.5 can tell only the schema of its build.
-        from_data_ports(config, Schema::QUERY, deadline)
-    });
+    let recorded = from_data_ports(config, deadline);
     recorded.or_else(|data| {
         from_outputs(config, deadline)
             .map_err(|output| SchemaError { data: Box::new(data), output: Box::new(output) })
@@ -74,11 +67,7 @@ pub(super) fn fetch(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, S
 }
 
 /// Asks one node at a time, and several at once when that has taken too long.
-fn from_data_ports(
-    config: &ClientConfig,
-    query: &[u8],
-    deadline: Nanos,
-) -> Result<Vec<u8>, DataPortError> {
+fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, DataPortError> {
     let (mut host, members) = config.reader()?;
     let (mut unasked, began) = (members.into_iter(), SystemClock.now());
     let mut failure = DataPortError::TimedOut;
@@ -89,7 +78,7 @@ fn from_data_ports(
             && host.reader.unanswered() < in_flight_max
             && let Some((_, address)) = unasked.next()
         {
-            host.reader.ask(now, address, query, ReadConsistency::default())?;
+            host.reader.ask(now, address, RECORDED_SCHEMA_QUERY, ReadConsistency::default())?;
         }
         if host.reader.unanswered() == 0 {
             return Err(failure);
@@ -100,9 +89,9 @@ fn from_data_ports(
             match outcome {
                 ReadOutcome::Answered => return Ok(reply),
                 ReadOutcome::Rejected { code } if code != Rejection::DIVERGED.0 => {
-                    // A service of an earlier release rejects the query, and has no schema.
+                    // A service that rejects the query has no schema.
                     let is_large = code == Rejection::REPLY_TOO_LONG.0;
-                    return if is_large { large(config, query, deadline) } else { Ok(Vec::new()) };
+                    return if is_large { large(config, deadline) } else { Ok(Vec::new()) };
                 }
                 _ => {
                     let reason = host.diagnosis().unwrap_or_else(|| outcome.to_string());
@@ -114,12 +103,12 @@ fn from_data_ports(
 }
 
 /// Fetches a schema that exceeds a local read. Without an output port, that needs a session.
-fn large(config: &ClientConfig, query: &[u8], deadline: Nanos) -> Result<Vec<u8>, DataPortError> {
+fn large(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, DataPortError> {
     from_outputs(config, deadline).or_else(|_| {
         let mut config = config.clone();
         config.timeout = Duration::from_nanos(deadline.since(SystemClock.now()));
         (config.resume, config.take_over) = (None, None);
         let client: Client = Client::unconnected(config)?;
-        Ok(client.query(query).wait()?)
+        Ok(client.query(RECORDED_SCHEMA_QUERY).wait()?)
     })
 }

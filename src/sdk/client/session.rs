@@ -457,9 +457,6 @@ pub(super) fn check_credential(client: &Client<impl LiveNetwork>) -> Result<(), 
         Some(refusal @ (Obstacle::BadCredential | Obstacle::NamesSuspended)) => {
             Err(ConnectError::Credential(CredentialError(refusal.to_string())))
         }
-        Some(refusal @ Obstacle::NeedsUpgrade) => {
-            Err(ConnectError::Environment(refusal.to_string().into()))
-        }
         _ if client.is_replaced() => Err(ConnectError::Replaced),
         _ => Ok(()),
     }

@@ -12,8 +12,8 @@ use quorate_base::limits::{
     SESSION_IN_FLIGHT_MAX, SESSION_NAMES_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT,
     SESSIONS_MAX, SOCKET_BUFFER_BYTES_DEFAULT, TIMER_ROOM_MAX, WINDOW_BYTES_DEFAULT,
 };
-use quorate_base::text::spelling::distance;
 use quorate_machine::service::ServiceKind;
+use strsim::osa_distance;
 
 /// The definition of a configuration key.
 #[derive(Clone, Copy, Debug)]
@@ -364,7 +364,7 @@ pub const KEYS: &[Key] = &[
         "node.pack_runs",
         ValueKind::Flag,
         Default::Flag(true),
-        "Log queued commands as runs while leading. An upgraded cluster may pack only once the upgrade is finalized.",
+        "Log queued commands as runs while leading.",
     ),
     key(
         "node.auto_finalize",
@@ -931,9 +931,9 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     }
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
     let score = |candidate: &str| {
-        let parts = distance(&last(name), &last(candidate)) + 1;
+        let parts = osa_distance(&last(name), &last(candidate)) + 1;
         let stem = last(candidate).starts_with(&last(name)) && !last(name).is_empty();
-        distance(name, candidate).min(parts).min(if stem { 2 } else { usize::MAX })
+        osa_distance(name, candidate).min(parts).min(if stem { 2 } else { usize::MAX })
     };
     candidates
         .into_iter()
@@ -993,6 +993,5 @@ mod tests {
         assert_eq!(nearest("group.heartbeat_ms", names()), Some("timing.heartbeat_ms"));
         assert_eq!(nearest("trasnport.ttl", names()), Some("transport.ttl"));
         assert_eq!(nearest("group.colour", names()), None);
-        assert_eq!(distance("abcd", "acbd"), 1);
     }
 }

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
@@ -53,7 +52,7 @@ impl ConfigBuilder {
         <Self as core::default::Default>::default()
     }
 
-    /// Adds a TOML file of at most 1 MiB, in UTF-8 or UTF-16.
+    /// Adds a TOML file of at most 1 MiB, in UTF-8, or in UTF-16 with a byte order mark.
     ///
     /// In its paths, a leading `~/`, `$NAME` and `${NAME}` are expanded from the process's
     /// environment. Relative paths start at the file's directory.
@@ -342,14 +341,11 @@ impl FileReader<'_> {
 
 /// Reads and decodes a configuration file. The error has a line number, or 0.
 fn read_file(path: &Path) -> Result<String, (usize, Rule)> {
-    let unreadable = |error: std::io::Error| (0, Rule::Readable { host: error.to_string() });
-    let mut bytes = Vec::new();
-    let file = File::open(path).map_err(unreadable)?;
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-    text::read_to_string(&bytes[..], FILE_BYTES_MAX).map_err(|error| match str::from_utf8(&bytes) {
-        _ if bytes.len() > FILE_BYTES_MAX => unreadable(error),
-        Ok(_) => (0, Rule::Syntax { message: error.to_string() }),
-        Err(invalid) => (bytes[..invalid.valid_up_to()].split(|&b| b == b'\n').count(), Rule::Utf8),
+    let text = File::open(path).and_then(|file| text::read_to_string(file, FILE_BYTES_MAX));
+    text.map_err(|error| match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(text::ReadError::Encoding { line }) => (*line as usize, Rule::Utf8),
+        Some(text::ReadError::Binary { .. }) => (0, Rule::Syntax { message: error.to_string() }),
+        _ => (0, Rule::Readable { host: error.to_string() }),
     })
 }
 
@@ -420,15 +416,10 @@ fn names_a_section(variable: &str) -> bool {
 
 /// The configuration file that `QUORATE_CONFIG` names. If that is a directory, the file is its only
 /// `node.toml` or `node-<id>.toml`, or the one that `QUORATE_NODE_ID` selects. `variable` looks up
-/// an environment variable.
+/// an environment variable. The search of a directory sees only the files that `accepts` passes.
 ///
 /// # Errors
 /// [`Rule::NoFile`].
-pub fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, ConfigErrors> {
-    default_file_among(|_| true, variable)
-}
-
-/// Like [`default_file`], but the search of a directory sees only the files that `accepts` passes.
 #[doc(hidden)]
 pub fn default_file_among(
     accepts: impl Fn(&Path) -> bool,

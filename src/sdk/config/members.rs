@@ -82,41 +82,6 @@ pub enum MemberLineError {
     Syntax(String),
 }
 
-/// Parses a member list in any of the forms of `docs/reference/input-files.md`. `path` is only used
-/// in errors.
-///
-/// # Errors
-/// The first invalid line.
-pub fn read_members(path: &Path, text: &str) -> Result<Vec<MemberLine>, ConfigErrors> {
-    read_members_with_notes(path, text, |_, _| {})
-}
-
-/// As [`read_members`]. Calls `note` with a line number and a message for text that is ignored.
-///
-/// # Errors
-/// The first invalid line.
-#[doc(hidden)]
-pub fn read_members_with_notes(
-    path: &Path,
-    text: &str,
-    mut note: impl FnMut(usize, String),
-) -> Result<Vec<MemberLine>, ConfigErrors> {
-    let (members, sites) = read_members_and_sites(path, text, &mut note)?;
-    if let Some((member, _)) = members.iter().zip(&sites).find(|(_, site)| site.is_some()) {
-        note(member.line, "ignoring the column of sites".to_owned());
-    }
-    Ok(members)
-}
-
-/// As [`read_members_with_notes`], and also returns each member's site, as it is written.
-pub fn read_members_and_sites(
-    path: &Path,
-    text: &str,
-    note: impl FnMut(usize, String),
-) -> Result<(Vec<MemberLine>, Vec<Option<String>>), ConfigErrors> {
-    read_member_list(path, text, note).map(|list| (list.members, list.sites))
-}
-
 /// All that a member list says.
 #[derive(Debug)]
 pub struct MemberList {
@@ -140,7 +105,8 @@ pub struct OtherColumn {
     at: usize,
 }
 
-/// As [`read_members_and_sites`], and also returns the columns that were ignored.
+/// Parses a member list in any of the forms of `docs/reference/input-files.md`. `path` is only used
+/// in errors. Calls `note` with a line number and a message for text that is ignored.
 ///
 /// # Errors
 /// The first invalid line.
@@ -293,7 +259,7 @@ pub fn line_error(path: &Path, line: usize, content: &str, error: MemberLineErro
     }])
 }
 
-/// Writes a member list that [`read_members`] reads.
+/// Writes a member list that [`read_member_list`] reads.
 #[must_use]
 pub fn write_members<'a>(members: impl IntoIterator<Item = (&'a str, u16, bool)>) -> String {
     let mut text = String::from("# host,port of each node, in order of leader priority\n");
@@ -309,7 +275,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<Vec<MemberLine>, String> {
-        read_members(Path::new("failover.csv"), text).map_err(|error| error.to_string())
+        let list = read_member_list(Path::new("failover.csv"), text, |_, _| {});
+        list.map(|list| list.members).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -370,7 +337,7 @@ mod tests {
     fn ignored_titles_and_columns_are_reported() {
         let (text, mut notes) = ("Members\nhost,port,rack\na,1,r7\n", Vec::new());
         let note = |line, text| notes.push(format!("{line}: {text}"));
-        read_members_with_notes(Path::new("list"), text, note).unwrap();
+        read_member_list(Path::new("list"), text, note).unwrap();
         assert_eq!(notes, ["1: skipping the title \"Members\"", "2: ignoring the column \"rack\""]);
     }
 
@@ -382,8 +349,8 @@ mod tests {
             "Site;Role;Host;Port\nlondon;;a;1\n paris ;voter;b;1",
             "host,port,role,site\na,1,,london\nb,1,,paris",
         ] {
-            let (members, sites) =
-                read_members_and_sites(Path::new("list"), text, |_, _| {}).expect(text);
+            let MemberList { members, sites, .. } =
+                read_member_list(Path::new("list"), text, |_, _| {}).expect(text);
             assert_eq!(sites, ["london", "paris"].map(|site| Some(site.to_owned())), "{text}");
             assert!(
                 members.iter().map(|it| (&*it.host, it.port)).eq([("a", 1), ("b", 1)]),

@@ -50,11 +50,8 @@ pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
 pub use keys::{Default, KEYS, Key, SERVICES, VARIABLE_PREFIX, ValueKind, nearest, variable};
 #[doc(hidden)]
 pub use layers::default_file_among;
-pub use layers::{Assigned, ConfigBuilder, default_file};
-pub use members::read_members_and_sites;
-pub use members::{
-    MemberLine, MemberLineError, line_error, read_members, read_members_with_notes, write_members,
-};
+pub use layers::{Assigned, ConfigBuilder};
+pub use members::{MemberLine, MemberLineError, line_error, write_members};
 #[doc(hidden)]
 pub use members::{MemberList, OtherColumn, read_member_list};
 pub use settings::{
@@ -64,9 +61,3 @@ pub use settings::{
 };
 pub use show::{reference_json, reference_markdown, settings_json, settings_toml};
 pub use value::Value;
-
-#[doc(hidden)]
-pub use self::{
-    Bootstrap as Founding, BootstrapMember as FoundingMember, ConfigBuilder as Layers,
-    ValueKind as Takes,
-};

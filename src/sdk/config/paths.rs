@@ -29,36 +29,29 @@ pub fn resolve(
     expand(text, variable).map(|path| base.join(path))
 }
 
-fn expand(text: &str, variable: impl Fn(&str) -> Option<OsString>) -> Result<OsString, Rule> {
-    // An empty value would silently turn `${ROOT}/data` into `/data`.
-    let value = |name: &str| {
-        let value = variable(name).filter(|value| !value.is_empty());
-        value.ok_or_else(|| Rule::UnsetVariable { name: escape::excerpt(name) })
-    };
-    let (mut path, mut rest) = match text.strip_prefix('~') {
-        Some(rest) if rest.is_empty() || rest.starts_with('/') => (value("HOME")?, rest),
+fn expand(text: &str, variable: impl Fn(&str) -> Option<OsString>) -> Result<String, Rule> {
+    let text = match text.strip_prefix('~') {
+        Some(rest) if rest.is_empty() || rest.starts_with('/') => format!("${{HOME}}{rest}"),
         Some(_) => return Err(Rule::PathSyntax),
-        None => (OsString::new(), text),
+        None => text.to_owned(),
     };
-    while let Some((literal, after)) = rest.split_once('$') {
-        path.push(literal);
-        let (name, after) = match after.strip_prefix('{') {
-            Some(braced) => {
-                let is_name = |name: &str| !name.is_empty() && name_length(name) == name.len();
-                braced.split_once('}').filter(|(name, _)| is_name(name)).ok_or(Rule::PathSyntax)?
-            }
-            None => after.split_at(name_length(after)),
-        };
-        if name.is_empty() {
-            path.push("$");
-            rest = after.strip_prefix('$').unwrap_or(after);
-        } else {
-            path.push(value(name)?);
-            rest = after;
-        }
+    // The library takes `${ROOT` literally, and also the `~` in `${ROOT:-~/data}`.
+    let is_name = |name: &str| !name.is_empty() && name_length(name) == name.len();
+    let mut braced = text.split("$$").flat_map(|part| part.split("${").skip(1));
+    if !braced.all(|rest| rest.split_once('}').is_some_and(|(name, _)| is_name(name))) {
+        return Err(Rule::PathSyntax);
     }
-    path.push(rest);
-    Ok(path)
+    let expanded = shellexpand::env_with_context(&text, |word| {
+        let (name, rest) = word.split_at(name_length(word));
+        if name.is_empty() {
+            return Ok(None);
+        }
+        // An empty value would silently turn `${ROOT}/data` into `/data`.
+        let value = variable(name).filter(|value| !value.is_empty());
+        let value = value.ok_or_else(|| Rule::UnsetVariable { name: escape::excerpt(name) })?;
+        Ok(Some(value.into_string().map_err(|_| Rule::Utf8)? + rest))
+    });
+    expanded.map(Into::into).map_err(|error| error.cause)
 }
 
 /// The length of the variable name at the start of `text`; 0 if there is none.
@@ -94,6 +87,7 @@ mod tests {
             ("${ROOT}/q", "/srv/q"),
             ("$ROOT/q-${SUB}1", "/srv/q-a$b1"),
             ("$SUB", "/base/a$b"),
+            ("$ROOTé/$é/$${x", "/srvé/$é/${x"),
             ("a/~/c$/$1/$$ROOT", "/base/a/~/c$/$1/$ROOT"),
         ] {
             assert_eq!(resolved("/base".as_ref(), text), Ok(path.into()), "{text}");
@@ -106,7 +100,7 @@ mod tests {
             let error = resolved("/base".as_ref(), &format!("${{{name}}}/data"));
             assert_eq!(error, Err(Rule::UnsetVariable { name: name.into() }));
         }
-        for text in ["~ann/data", "${ROOT", "${}", "${ROOT:-/srv}"] {
+        for text in ["~ann/data", "${ROOT", "${}", "${ROOT:-/srv}", "$$${ROOT"] {
             assert_eq!(resolved("/base".as_ref(), text), Err(Rule::PathSyntax), "{text}");
         }
     }

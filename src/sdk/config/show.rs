@@ -41,7 +41,7 @@ and run `quorate restart --cluster`.
 
 | Item | Rule |
 |---|---|
-| File | At most {limit} of UTF-8 or UTF-16, with or without a byte order mark, with any line ending. Key and certificate files may have 64 KiB. |
+| File | At most {limit} of UTF-8, or of UTF-16 with a byte order mark, with any line ending. Key and certificate files may have 64 KiB. |
 | Number | A whole number, unless the key takes a fraction. |
 | Text | Not empty, and without control characters. |
 | Size | Bytes, or a whole number with `KiB`, `MiB`, `GiB` or `TiB`: `"16 MiB"`. `MB` is refused as ambiguous. |

@@ -7,9 +7,9 @@ use super::error::Rule;
 use super::settings::{MemberSettings, Settings, Values};
 use super::value::Value;
 use crate::names::Endpoint;
+use ipnetwork::IpNetwork;
 use quorate_base::frame::output::StreamName;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_subscription::mold::Network;
 use quorate_subscription::server::Timeouts;
 
 /// The keys of `[output]` that concern subscribers.
@@ -30,7 +30,7 @@ pub struct MoldSettings {
     pub stream: StreamName,
     pub destination: SocketAddr,
     pub listen: Option<SocketAddr>,
-    pub networks: Vec<Network>,
+    pub networks: Vec<IpNetwork>,
     pub requests_per_second: u64,
 }
 
@@ -104,7 +104,7 @@ fn mold(keys: &Keys<'_>) -> Result<Option<MoldSettings>, Invalid> {
     let (destination, listen) = (keys.address(DESTINATION)?, keys.address(LISTEN)?);
     let networks = keys.text(NETWORKS).unwrap_or_default();
     let networks = networks.split([',', ' ']).filter(|part| !part.is_empty()).map(str::parse);
-    let networks: Vec<Network> = networks.collect::<Result<_, _>>().map_err(|()| {
+    let networks: Vec<IpNetwork> = networks.collect::<Result<_, _>>().map_err(|_| {
         invalid(NETWORKS, "expected networks with commas between, such as \"10.1.0.0/16, ::1\"")
     })?;
     let Some(stream) = keys.text(STREAM) else {

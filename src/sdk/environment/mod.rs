@@ -33,9 +33,6 @@ use quorate_journal::{Disk, DurableFile, HotTier};
 use quorate_transport::auth::authenticator::Authenticator;
 use quorate_transport::stream::network::Network;
 
-#[doc(hidden)]
-pub use self::{CatchUpNet as LaneNet, CatchUpStream as LaneStream, UdpControl as HostControl};
-
 /// A [`Transport`] and a [`Storage`]. It is implemented for every type that is both, and for pairs
 /// `(transport, storage)`.
 pub trait Environment: Transport + Storage + 'static {}

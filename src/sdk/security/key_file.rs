@@ -1,7 +1,7 @@
 //! Reads and writes secret files, and persists the first datagram number of each process.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,6 +10,7 @@ use quorate_base::text;
 use quorate_base::types::NodeId;
 use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
+use quorate_journal::space::is_full;
 use quorate_transport::auth::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
 use quorate_transport::auth::rotation::Phase;
 
@@ -239,7 +240,17 @@ fn choose_number(data_dir: &Path, always_store: bool) -> io::Result<u64> {
     let first = following(last, clock);
     if always_store || first != clock {
         let fresh = data_dir.join(format!("{NUMBERS_NAME}.new"));
-        Owner::of_node(data_dir).replace(&fresh, &path, 0o600, format!("{first}\n").as_bytes())?;
+        let line = format!("{first}\n");
+        let owner = Owner::of_node(data_dir);
+        match owner.replace(&fresh, &path, 0o600, line.as_bytes()) {
+            // An overwrite needs no new block, and the number never gets shorter.
+            Err(error) if is_full(&error) && last > 0 => {
+                let mut file = owner.open(File::options().write(true), &path, 0o600)?;
+                file.write_all(line.as_bytes())?;
+                file.sync_data()?;
+            }
+            replaced => replaced?,
+        }
     }
     Ok(first)
 }

@@ -12,7 +12,6 @@ use crate::check::Violation;
 use crate::faults::nemesis::Phase;
 use crate::host::machine::Process;
 use crate::world::World;
-use quorate_base::frame::levels::BACKLOG_LIMIT_LEVEL;
 use quorate_base::types::{Nanos, Position};
 use quorate_control::monitor::backlog::{BacklogPolicy, ReplayProgress};
 
@@ -88,10 +87,6 @@ impl Process {
 impl World {
     /// Begins the phase, on a network that loses nothing.
     pub(crate) fn begin_overload(&mut self) -> Result<(), Violation> {
-        // No member asks for a limit while one has a release that would not understand it.
-        if self.machines.iter().any(|it| it.feature_level(&self.plan) < BACKLOG_LIMIT_LEVEL) {
-            return Ok(());
-        }
         self.paths.heal();
         let node = self.nemesis.random.below(self.plan.nodes as u64) as usize;
         let policy = BacklogPolicy::new(self.plan.retention_bytes, TARGET_BYTES);

@@ -9,20 +9,19 @@ use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_assembly::stopped::StoppedLog;
 use quorate_base::frame::history::{self, Scope};
-use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::generations;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::MembershipChange;
 use quorate_control::forced_recovery::former_voters;
+use quorate_control::membership::changes::MembershipChange;
 use quorate_journal::recovery::new_generation::Opening;
 use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
 use quorate_journal::state::node_state::{CleanMark, NodeStateStore};
 use quorate_journal::storage::memory_disk::MemoryFile;
 use quorate_journal::{HeapMemory, HeapView};
 use quorate_replica::RoleState;
-use quorate_replica::alone::agreed;
+use quorate_replica::cluster::designated_primary::agreed;
 use quorate_replica::cluster::history::facts;
-use quorate_replica::members::in_force;
+use quorate_replica::cluster::members::in_force;
 
 /// The timeout of the request for that agreement, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;
@@ -72,8 +71,7 @@ impl Machine {
                     action: "going on alone".to_owned(),
                     error: io::Error::other(refusal),
                 })?;
-                let has_marks = state.feature_level() >= LEVEL_4;
-                Some(if has_marks { former_voters::mark(&before, &list) } else { list })
+                Some(former_voters::mark(&before, &list))
             }
         };
         if let Some(list) = list {
@@ -91,7 +89,7 @@ impl Machine {
             let opening = Opening { leadership, leader: own, service_version, list: &list, time };
             self.opening = Some(Opened { generation, behind: recovered.tail, ends: Vec::new() });
             let log = (log, (!matches!(why, Alone::Agreed)).then_some(recovered.known_commit));
-            opening.append_planned(
+            opening.append(
                 given_up.as_ref(),
                 log,
                 &self.disk,

@@ -4,7 +4,7 @@
 //! # Invariants
 //!
 //! * `feature_level`: no node stores the finalizing marker unless an operator has asked for it.
-//! * `feature_level`: no leader switches to a level above 4 before every member has stored that marker,
+//! * `feature_level`: no leader switches to the newest level before every member has stored that marker,
 //!   which is what keeps the previous release away from the switch.
 
 use super::upgrade::NEW_VERSION;
@@ -94,7 +94,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks a leader's request to switch to a level above 4.
+    /// Checks a leader's request to switch to the newest level.
     pub(crate) fn check_finalized(&mut self, leader: usize) -> Result<(), Violation> {
         self.coverage.hit("upgrade-finalized", 1);
         let list = *self.process(leader).controller.members().list();
@@ -102,7 +102,7 @@ impl World {
         let is_free = |node: &NodeId| !self.machines[usize::from(node.0)].finalizing.marked;
         let Some(node) = members.find(is_free) else { return Ok(()) };
         let text = format!(
-            "node {leader} switches above level 4, but node {node} can still go back to the previous \
+            "node {leader} switches the level, but node {node} can still go back to the previous \
              release"
         );
         Err(Violation::new("feature_level", text))

@@ -32,10 +32,10 @@ use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::generations::Discarded;
 use quorate_base::types::{Nanos, NodeId, Position, Sequence};
-use quorate_control::changes::MembershipChange;
 use quorate_control::forced_recovery::online::{Refusal, Survivor, overwrite_list, recovery_list};
+use quorate_control::forced_recovery::rules::alone;
+use quorate_control::membership::changes::MembershipChange;
 use quorate_control::message::{PreVoteReply, VoterStatus};
-use quorate_control::rejoin::alone;
 use quorate_journal::recovery::{
     RecoveryError, TruncationError, cut_by_hand, give_up_all, recover,
 };
@@ -114,7 +114,6 @@ pub(crate) fn survivors_list(
         pre_vote: log.pre_vote,
         astray: log.is_excluded,
         always_follower: false,
-        has_marks: true,
     };
     match why {
         Alone::Overwrite | Alone::Restored(_) => Ok(overwrite_list(list, &configured(plan), own)?),

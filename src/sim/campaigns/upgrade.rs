@@ -1,6 +1,6 @@
 //! A service upgrade amid the faults: each node restarts with a build that runs versions 1 and 2,
 //! and leaders ask for version 2 until it is in force. Nodes also record replay hashes, which must
-//! never raise a false alarm. The old build reports feature level 2, 3 or 4, so these runs also
+//! never raise a false alarm. The old build reports feature level 9, so these runs also
 //! switch levels in the middle of the log, and finalize the upgrade (`finalize.rs`).
 //!
 //! The restart times come from a separate random generator.

@@ -52,8 +52,8 @@ impl Bank {
         }
         let events = &process.event_receiver;
         self.repeat_refused_results(node, events);
-        while events.takes_results()
-            && now >= self.busy_until
+        events.announce_results();
+        while now >= self.busy_until
             && let Some((delivery, event)) = events.try_take()
         {
             if delivery.is_held() {

@@ -16,7 +16,7 @@ use crate::host::machine::Process;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::link::ListInForce;
 use quorate_base::types::{Commit, NodeId, Sequence};
-use quorate_control::changes::{ChangeProgress, Changes, MembershipChange};
+use quorate_control::membership::changes::{ChangeProgress, Changes, MembershipChange};
 use quorate_control::output::Report;
 
 #[derive(Default)]

@@ -108,10 +108,7 @@ impl Effects {
                 return Err(Violation::new("events", text));
             }
             process.event_seen = number;
-            if sends_results
-                && number.is_multiple_of(ANSWERS_EVERY)
-                && process.event_receiver.takes_results()
-            {
+            if sends_results && number.is_multiple_of(ANSWERS_EVERY) {
                 let (command, receipts) = (number.to_le_bytes(), bounded(0).0);
                 for _ in 0..2 {
                     if process.event_receiver.submit(delivery, &command, &receipts) {

@@ -57,7 +57,7 @@ use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::{HardState, Shared};
 use quorate_base::types::{Leadership, Nanos, NodeId, Position, Sequence};
 use quorate_client::ReadOutcome;
-use quorate_control::changes::{Changes, MembershipChange};
+use quorate_control::membership::changes::{Changes, MembershipChange};
 use quorate_control::message::VoterStatus;
 use quorate_control::output::Report;
 use quorate_journal::storage::memory_disk::MemoryDisk;
@@ -255,7 +255,7 @@ impl Checks {
             claims: Claims::default(),
             history: History::new(plan.nodes, voters(plan)),
             commands: Commands::default(),
-            levels: levels::Levels::new(plan),
+            levels: levels::Levels::default(),
             sessions: plan.guest.is_none().then(Sessions::default),
             locals: Locals::default(),
             room: Room::new(plan),
@@ -292,7 +292,7 @@ impl Checks {
             self.logs.leader_is_complete(node, observed.fence)?;
         }
         self.room.look(&self.plan, node, core);
-        self.levels.follow(node, core, observed.applied.0)?;
+        self.levels.follow(core, observed.applied.0)?;
         quotas::check(&self.plan, node, core)?;
         self.history.applied(node, core.state().service())?;
         self.commands.follow(core, observed.applied.0)?;

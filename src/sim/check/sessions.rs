@@ -22,12 +22,10 @@ use super::commands::may_release_replies;
 use super::held_names::HeldNames;
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
-use crate::workload::old_clients::OLD_CLIENT;
 use quorate_base::frame::Kind;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::SessionCredential;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_7};
 use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::frame::payload::{SessionClose, SessionOpen};
@@ -37,7 +35,6 @@ use quorate_client::{CommandRange, Outcome, Takeover};
 use quorate_machine::service::hash::Fingerprint;
 use quorate_machine::service::{CloseReason, Rejection};
 use quorate_machine::session::possible_digests;
-use quorate_transport::channel::claimant::ID_BIT;
 
 /// A command is compared at least while fewer than this many follow it.
 const COMPARED: u64 = 1024;
@@ -126,16 +123,9 @@ pub(super) struct Sessions {
     checked: Position,
     /// No node had some entries in memory when they were first seen applied, so nothing is checked.
     has_gap: bool,
-    /// The log is at feature level 5 from its start.
-    fences: bool,
-    /// The feature level after the entries that were read.
-    level: u64,
-    /// The last entry that may be from below level 5. The engine cannot compare such a command.
-    undigested: Sequence,
     logged: BTreeMap<SessionId, Logged>,
     /// By nonce: the row and the commands of a name whose session has expired.
     expired: BTreeMap<u64, (u64, Vec<(Sequence, u64)>)>,
-    /// Clusters whose clients have names begin at level 7 or above, so it starts as `keep`.
     expiry: ExpiredNames,
     /// An operator has changed names in this run.
     has_operator: bool,
@@ -157,13 +147,8 @@ impl Sessions {
         }
         let from = core::mem::replace(&mut self.checked, applied);
         self.has_gap = from < core.log().hot_base();
-        self.fences |= from == Position(0) && core.state().feature_level() >= LEVEL_5;
         if self.has_gap {
             return Ok(());
-        }
-        let level = core::mem::replace(&mut self.level, core.state().feature_level());
-        if level < LEVEL_5 && !self.fences {
-            self.undigested = core.state().sequence();
         }
         for (_, header, payload) in core.log().frames(from, applied) {
             if header.kind() == Some(Kind::GroupSetting)
@@ -190,9 +175,7 @@ impl Sessions {
                 && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
             {
                 self.logged.entry(SessionId(close.session.get())).or_default().is_closed = true;
-                if core.state().feature_level() >= LEVEL_7 {
-                    self.close(close);
-                }
+                self.close(close);
             }
             if let Some(expiry) = Expiry::in_frame(&header, payload) {
                 for (number, digest) in expiry.commands() {
@@ -278,12 +261,12 @@ impl Sessions {
 
     fn add_holder(&mut self, record: HolderRecord) -> Checked {
         let session = record.session();
-        let client = Some(record.client()).filter(|id| id & ID_BIT != 0).unwrap_or(OLD_CLIENT);
+        let client = record.client();
         let logged = self.logged.entry(session).or_default();
         logged.row = logged.row.or(record.is_named().then_some(session.0));
         let before = logged.holder.replace(client);
         logged.taken_at.insert(client, logged.commands.len() as u64);
-        if client != OLD_CLIENT && self.opened.contains(&client) && before != Some(client) {
+        if self.opened.contains(&client) && before != Some(client) {
             let text = format!("client {client:x} was replaced, and has session {session} again");
             return Err(Violation::new("fenced", text));
         }
@@ -316,7 +299,7 @@ impl Sessions {
             Noted::Opened { claimed, takeover } => {
                 self.opened.insert(client);
                 let taken_at = logged.taken_at.get(&client).copied();
-                if *claimed && self.fences && taken_at.is_none() {
+                if *claimed && taken_at.is_none() {
                     return fail("fenced", "opened without a holder record".to_owned());
                 }
                 if takeover.as_ref().is_some_and(|it| !logged.agrees_with(it, taken_at)) {
@@ -363,7 +346,6 @@ impl Sessions {
                     entry.1 != hash
                 } else if outcome == Outcome::Forgotten {
                     entry.1 == hash
-                        || entry.0 <= self.undigested
                         || number <= logged.inherited
                         || number + COMPARED < logged.commands.len() as u64
                 } else {
@@ -391,9 +373,8 @@ impl Sessions {
 }
 
 impl Logged {
-    /// An old client has no id, so it cannot be told that it is replaced.
     fn is_taken_from(&self, client: u64) -> bool {
-        client != OLD_CLIENT && !self.is_closed && self.holder.is_some_and(|it| it != client)
+        !self.is_closed && self.holder.is_some_and(|it| it != client)
     }
 
     fn agrees_with(&self, takeover: &Takeover, taken_at: Option<u64>) -> bool {

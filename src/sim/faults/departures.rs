@@ -82,8 +82,6 @@ impl Departures {
         let until = world.now.plus(random.below(longest_ns / world.plan.pace));
         let gives_up = random.below(3) == 0;
         let how = [None, Some(Claim::TakeOver), Some(Claim::Resend)][random.below(3) as usize];
-        let may_take_over = world.has_fencing() && !world.plan.is_old_client(client);
-        let how = how.filter(|it| *it == Claim::Resend || may_take_over);
         world.trace.line(world.now, || format!("client {client}: leaves, and returns by {how:?}"));
         world.coverage.hit(if gives_up { "client-gives-up" } else { "client-dies" }, 1);
         let leaver = &mut world.clients[client];

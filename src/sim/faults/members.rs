@@ -7,10 +7,9 @@ use crate::operator::dns::{host_name, named_address};
 use crate::world::World;
 use crate::world::plan::Plan;
 use crate::world::wire::Endpoint;
-use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::{ChangeProgress, MembershipChange};
+use quorate_control::membership::changes::{ChangeProgress, MembershipChange};
 
 /// How long a change may take, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;
@@ -132,9 +131,7 @@ impl World {
         let is_placed =
             matches!(request, MembershipChange::Add { .. } | MembershipChange::Move { .. });
         let host = (has_name && is_placed).then(|| host_name(node));
-        let is_first_name = host.is_some() && controller.members().list().hosts().next().is_none();
-        let lacks_names = is_first_name && controller.member_below(NAMES_LEVEL).is_some();
-        if is_refused || lacks_keys || lacks_names {
+        if is_refused || lacks_keys {
             return;
         }
         let promotion = controller.promotion(&request);

@@ -1,4 +1,4 @@
-//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 9.
+//! Mixed releases. A node with an older release runs this code, but reports feature level 9.
 //!
 //! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In some other
 //! runs, a node whose disk is replaced comes back with one for a while.
@@ -15,35 +15,11 @@ use crate::features::Feature;
 use crate::host::machine::Machine;
 use crate::world::World;
 use crate::world::plan::Plan;
-use quorate_base::frame::levels::{
-    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL,
-};
+use quorate_base::frame::levels::{LEVEL_9, NEWEST_LEVEL};
 use quorate_base::types::Nanos;
 
 /// How long a node keeps the older release, ns.
 const OLD_NS: u64 = 1500 * Nanos::MILLISECOND;
-
-impl Plan {
-    /// The level of the older release on `node`. Some runs mix two older releases, and may switch twice.
-    pub(crate) fn older_level(&self, node: usize) -> u64 {
-        let mixed = if node == 0 { OUTPUT_LEVEL } else { SERVICE_LEVEL };
-        let unfinalized = [SERVICE_LEVEL, OUTPUT_LEVEL, mixed, LEVEL_4];
-        let drawn = if self.mutant.is_none() && self.chance("finalized-before", 25) {
-            self.pick("older-level", &[LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9])
-        } else {
-            self.pick("older-level", &unfinalized)
-        };
-        // Clients and sites use only what the cluster offers from its start.
-        let needs = [
-            (Feature::Gateway, LEVEL_4),
-            (Feature::Sites, LEVEL_4),
-            (Feature::StrictOrder, LEVEL_6),
-            (Feature::Names, LEVEL_7),
-        ];
-        let needs = needs.into_iter().filter(|(feature, _)| self.uses(*feature));
-        needs.fold(drawn, |level, (_, needed)| level.max(needed))
-    }
-}
 
 impl Machine {
     /// The feature level of the node's release.
@@ -51,10 +27,8 @@ impl Machine {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
         if let Some(level) = self.release_level {
             level
-        } else if self.finalizing.is_rolled_back() {
-            plan.older_level(self.node).max(LEVEL_4)
-        } else if is_old && plan.guest.is_none() {
-            plan.older_level(self.node)
+        } else if self.finalizing.is_rolled_back() || (is_old && plan.guest.is_none()) {
+            LEVEL_9
         } else {
             NEWEST_LEVEL
         }
@@ -89,9 +63,7 @@ impl World {
     /// Checks a leader's request to switch to `level`.
     pub(crate) fn check_switch(&mut self, leader: usize, level: u64) -> Result<(), Violation> {
         self.coverage.hit("level-switch-requested", 1);
-        if level >= LEVEL_5 {
-            self.check_finalized(leader)?;
-        }
+        self.check_finalized(leader)?;
         let list = *self.process(leader).controller.members().list();
         let mut members = list.members().map(|member| &self.machines[usize::from(member.node().0)]);
         // A node can be given an older release only after the switch, which a new leader may repeat.

@@ -10,7 +10,6 @@ use crate::features::Feature;
 use crate::workload::client::Claim;
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
-use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
 
@@ -30,17 +29,10 @@ impl Takeovers {
 }
 
 impl Plan {
-    /// Commands from below level 5 have no digests, so a careless client would get their replies.
-    pub(crate) fn compares_all_commands(&self) -> bool {
-        !self.upgrade || self.older_level(0) >= LEVEL_5
-    }
-
     /// How many commands a standby's copy may lag behind its client, in a run in which it does. With
     /// deep pipelines that is more than a session has digests.
     pub(crate) fn standby_lag(&self) -> Option<usize> {
-        let lags = self.uses(Feature::Takeovers)
-            && self.compares_all_commands()
-            && self.chance("lagging-standbys", 40);
+        let lags = self.uses(Feature::Takeovers) && self.chance("lagging-standbys", 40);
         lags.then(|| LAG_ROUND_TRIPS * self.in_flight.min(12))
     }
 }
@@ -61,15 +53,11 @@ impl Takeovers {
         if owner.is_none() {
             self.draw_takeover(world);
         }
-        if !world.has_fencing() {
-            return;
-        }
         let random = &mut self.random;
         let [other, mut claimer] =
             [(); 2].map(|()| random.below(world.clients.len() as u64) as usize);
         let owner = owner.unwrap_or(other);
-        let kinds = if world.plan.compares_all_commands() { 3 } else { 2 };
-        let how = [Claim::TakeOver, Claim::Resend, Claim::Careless][random.below(kinds) as usize];
+        let how = [Claim::TakeOver, Claim::Resend, Claim::Careless][random.below(3) as usize];
         // The session that the claimer abandons stays until it times out; leave room for new ones.
         if !world.may_abandon_session()
             || world.clients[owner].credential != world.clients[claimer].credential
@@ -106,12 +94,5 @@ impl Takeovers {
             3 => world.schedule(soon, Event::Takeover(Some(owner))),
             _ => {}
         }
-    }
-}
-
-impl World {
-    /// Below level 5, nothing fences a client or compares its commands.
-    pub(super) fn has_fencing(&self) -> bool {
-        !self.plan.upgrade || self.machines.iter().all(|machine| machine.files.0.has_level(LEVEL_5))
     }
 }

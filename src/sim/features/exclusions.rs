@@ -138,12 +138,6 @@ const EXCLUSIONS: &[Exclusion] = &[
         reason: "committed entries may be given up, so an entry's number does not name one state",
     },
     Exclusion {
-        these: &[OldClients],
-        features: &[Names, Takeovers, StrictOrder, Histories],
-        faults: &[],
-        reason: "an old client has no names, take-overs or strict order, and tells no histories apart",
-    },
-    Exclusion {
         these: &[Upgrade],
         features: &[],
         faults: &[Fault::Diverge],

@@ -158,8 +158,6 @@ features! {
     Deadlines = row("deadlines", 25),
     /// Clients claim each other's sessions.
     Takeovers = row("takeovers", 25),
-    /// Every other client is of a release before 0.1.3, whose hellos have no id.
-    OldClients = row("old-clients", 20),
     /// Clients open their sessions with a name.
     Names = row("names", 15),
     /// The operator ends names, and changes what happens to expired ones.

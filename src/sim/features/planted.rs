@@ -51,11 +51,7 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         M::IgnoreBacklog | M::KeepBacklogLimit => &[Backlog],
         M::RecoverUnasked | M::OverwriteUnmarked | M::OverwriteAgain => &[QuorumLoss],
         M::ForgetSiteSwitch | M::DemoteSiteEarly => &[Sites],
-        M::UpgradeUnasked
-        | M::NewestRules
-        | M::SwitchUnasked
-        | M::FinalizeUnasked
-        | M::FinalizeUnmarked => &[Upgrade],
+        M::UpgradeUnasked | M::NewestRules | M::FinalizeUnasked | M::FinalizeUnmarked => &[Upgrade],
         M::AdmitOldRelease => &[OldRelease],
         M::RaiseWithoutRoom | M::RoomAsLimit => &[Limits],
         M::ForgetCarriedCommands | M::OverlookMixedRuns => &[Gateway],
@@ -96,7 +92,6 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         | M::TrustFormerLeader
         | M::AwaitEmptyPrimary
         | M::FinalizeFromOldLog
-        | M::CountFromUpgrade
         | M::TrustFuturePlan
         | M::ActivityDecides => &[Histories],
         _ => &[],

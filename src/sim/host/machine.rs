@@ -54,12 +54,12 @@ use quorate_base::types::{
     Position, Timestamp,
 };
 use quorate_control::controller::Controller;
-use quorate_control::disk::DiskSettings;
 use quorate_control::election::CoreStatus;
 use quorate_control::forced_recovery::online::Request;
 use quorate_control::forced_recovery::overwrite::Modes;
 use quorate_control::message::{PreVoteReply, VoterStatus};
 use quorate_control::monitor::clock::ClockGuard;
+use quorate_control::monitor::disk::DiskSettings;
 use quorate_control::output::Restart;
 use quorate_control::repair::Repairs;
 use quorate_handoff::ClusterLocations;

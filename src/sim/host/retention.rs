@@ -29,8 +29,8 @@ use quorate_journal::snapshot::incoming::{IncomingSettings, Piece, adopt, read_p
 use quorate_journal::snapshot::verify;
 use quorate_journal::space::{LogReserve, NoRoom, is_full};
 use quorate_journal::storage::memory_disk::MemoryDisk;
-use quorate_replica::retainer::{Retainer, RetainerSettings, RetentionEvent};
-use quorate_replica::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
+use quorate_replica::maintenance::retainer::{Retainer, RetainerSettings, RetentionEvent};
+use quorate_replica::maintenance::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
 
 /// The replay worker: it takes snapshots and deletes old segments.
 pub(crate) struct Worker {

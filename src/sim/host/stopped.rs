@@ -13,7 +13,7 @@ use quorate_journal::state::node_state::NodeStateStore;
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
 use quorate_replica::cluster::history::facts;
-use quorate_replica::members::in_force;
+use quorate_replica::cluster::members::in_force;
 
 pub(crate) struct Inspected {
     pub(crate) log: StoppedLog,

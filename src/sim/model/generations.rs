@@ -7,9 +7,11 @@
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Commit, Generation, NodeId, Position};
 use quorate_control::election::Member;
-use quorate_control::rejoin::{next_generation, survivors};
-use quorate_replica::quorum::{LeaderSide, Progress, commit_position, majority};
-use quorate_replica::rejoin::{LogComparison, PossiblyCommitted, Verdict, judge};
+use quorate_control::forced_recovery::rules::{next_generation, survivors};
+use quorate_replica::follower::truncation_rule::{
+    LogComparison, PossiblyCommitted, Verdict, judge,
+};
+use quorate_replica::leader::quorum::{LeaderSide, Progress, commit_position, majority};
 
 use crate::model::explore::Model;
 

@@ -19,7 +19,7 @@ use quorate_control::election::{
 };
 use quorate_control::message::{Envelope, Message, VoterStatus};
 use quorate_journal::state::node_state::{BootId, NodeState, StartDecision, StartInput};
-use quorate_replica::quorum::{LeaderSide, Progress, commit_position};
+use quorate_replica::leader::quorum::{LeaderSide, Progress, commit_position};
 
 use crate::model::explore::{Model, Part, fingerprint};
 

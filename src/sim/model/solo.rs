@@ -9,8 +9,8 @@ use std::sync::LazyLock;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole, Solo};
 use quorate_base::link::DurabilityLevel;
 use quorate_base::types::{Commit, NodeId, Position};
-use quorate_replica::alone;
-use quorate_replica::quorum::{LeaderSide, Progress, commit_position, majority};
+use quorate_replica::cluster::designated_primary;
+use quorate_replica::leader::quorum::{LeaderSide, Progress, commit_position, majority};
 
 use crate::model::explore::Model;
 
@@ -158,7 +158,7 @@ impl Pair {
         let committed = node.log.lists().rfind(|(end, _)| *end <= node.known);
         let coming = node.log.lists().filter(|(end, _)| *end > node.known && self.ends_at_once);
         let committed = committed.map_or(LISTS[0], list);
-        let alone = alone::judge(NodeId(0), committed, coming.map(list))?;
+        let alone = designated_primary::judge(NodeId(0), committed, coming.map(list))?;
         assert_eq!(alone, LISTS[Listed::Parted as usize]);
         let mut after = *state;
         let generation = state.generations;

@@ -15,19 +15,19 @@ use quorate_base::link::{
     TransferNotice, TransferRefusal,
 };
 use quorate_base::types::{Commit, Durable, Incarnation, Leadership, Nanos, NodeId, Position};
-use quorate_control::election::{
-    CoreStatus, Election, ElectionSettings, Input, Member, Mutants, Output,
-};
-use quorate_control::lane::{
+use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpMachine, CatchUpOutput, CatchUpRequest, MatchAnswer,
     RangeRequest,
 };
+use quorate_control::election::{
+    CoreStatus, Election, ElectionSettings, Input, Member, Mutants, Output,
+};
 use quorate_control::membership::{Change, Held, Leader, Membership};
 use quorate_control::message::{Envelope, Message, VoterStatus};
-use quorate_replica::matching;
-use quorate_replica::quorum::{LeaderSide, Progress, commit_position};
-use quorate_replica::rejoin::PossiblyCommitted;
-use quorate_replica::take_over::{LogTransfer, Placed, Reply};
+use quorate_replica::follower::matching;
+use quorate_replica::follower::transfer_state::{LogTransfer, Placed, Reply};
+use quorate_replica::follower::truncation_rule::PossiblyCommitted;
+use quorate_replica::leader::quorum::{LeaderSide, Progress, commit_position};
 
 use crate::model::explore::{Model, Part};
 use crate::model::small::{

@@ -7,10 +7,10 @@
 
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Commit, Nanos, Position, Term};
-use quorate_replica::entering::{Arrived, Entering, Step as Entered};
-use quorate_replica::matching;
-use quorate_replica::quorum::{LeaderSide, Progress, commit_position};
-use quorate_replica::rejoin::PossiblyCommitted;
+use quorate_replica::follower::entering::{Arrived, Entering, Step as Entered};
+use quorate_replica::follower::matching;
+use quorate_replica::follower::truncation_rule::PossiblyCommitted;
+use quorate_replica::leader::quorum::{LeaderSide, Progress, commit_position};
 use quorate_transport::stream::datagram::MatchAnswer;
 use quorate_transport::{Receiver, ReceiverSettings};
 

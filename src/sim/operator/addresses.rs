@@ -17,7 +17,7 @@ use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::{ChangeProgress, MembershipChange};
+use quorate_control::membership::changes::{ChangeProgress, MembershipChange};
 
 /// The nodes start within this time after `readdress`, ns.
 const STARTS_NS: u64 = 500 * Nanos::MILLISECOND;

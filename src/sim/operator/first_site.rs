@@ -10,11 +10,10 @@ use crate::check::Violation;
 use crate::faults::nemesis::AGREE_NS;
 use crate::features::Feature;
 use crate::world::World;
-use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::types::NodeId;
-use quorate_control::changes::MembershipChange;
+use quorate_control::membership::changes::MembershipChange;
 use quorate_control::sites::edit::SiteEdit;
 
 fn voters(list: &MemberList) -> Vec<NodeId> {
@@ -37,7 +36,7 @@ fn move_observer(world: &mut World, waited_ns: u64, site: SiteName) -> Result<bo
         let controller = &world.process(leader).controller;
         let list = *controller.members().list();
         let observer = list.members().find(|it| !it.is_voter()).map(ListedMember::node);
-        let Some(node) = observer.filter(|_| controller.levels().in_use() >= LEVEL_4) else {
+        let Some(node) = observer else {
             return Ok(true);
         };
         let is_there = |list: &MemberList| list.sites().and_then(|it| it.of(node)) == Some(site);

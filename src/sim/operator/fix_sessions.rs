@@ -14,7 +14,6 @@ use crate::host::machine::{Part, Process};
 use crate::workload::counterparties::{PARTIES, party};
 use crate::workload::service::SimService;
 use crate::world::World;
-use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::link::ControlToCore;
 use quorate_base::types::Nanos;
 use quorate_machine::service::fix_acceptor::{Action, Operation, Row, Table, Ticket, Who};
@@ -96,8 +95,7 @@ impl FixOperator {
         self.turn_at = self.turn_at.min(world.now.plus(REPEAT_NS));
         if let Some(leader) = world.leader() {
             let process = world.process(leader);
-            let is_enabled = process.core.state().feature_level() >= LEVEL_5;
-            let Some(copy) = process.fix.as_ref().filter(|_| is_enabled) else { return Ok(true) };
+            let Some(copy) = process.fix.as_ref() else { return Ok(true) };
             if copy.rows[0].last.0 != LAST_TICKET && world.now >= self.turn_at {
                 self.turn_at = world.now.plus(REPEAT_NS);
                 send_fix_operation(world, leader, 0, Action::Kill, LAST_TICKET);

@@ -36,7 +36,7 @@ use quorate_base::frame::members::MemberList;
 
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
-use quorate_control::changes::{ChangeProgress, MembershipChange};
+use quorate_control::membership::changes::{ChangeProgress, MembershipChange};
 use quorate_control::sites::edit::SiteEdit;
 use quorate_replica::RoleState;
 

@@ -20,7 +20,7 @@ use crate::world::{Event, World};
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::types::NodeId;
-use quorate_control::changes::MembershipChange;
+use quorate_control::membership::changes::MembershipChange;
 
 #[derive(Default)]
 pub(crate) struct Replacement {

@@ -15,8 +15,8 @@ use crate::world::World;
 use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::link::{Durability, DurabilityLevel};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::disk::DiskState;
 use quorate_control::event::Event;
+use quorate_control::monitor::disk::DiskState;
 
 /// The mean number of changes in a run.
 const CHANGES: u64 = 6;

@@ -14,7 +14,7 @@ use crate::world::World;
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::members::sites::{SiteName, Sites};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::MembershipChange;
+use quorate_control::membership::changes::MembershipChange;
 use quorate_control::sites::edit::SiteEdit;
 
 /// The mean number of renames in a run.

@@ -23,7 +23,7 @@ use quorate_journal::snapshot::{SNAPSHOT_FOLDER, parse_snapshot_name};
 use quorate_journal::space::is_full;
 use quorate_journal::storage::DurableFile;
 use quorate_journal::{Disk, parse_segment_name};
-use quorate_replica::snapshotter::SnapshotEvent;
+use quorate_replica::maintenance::snapshotter::SnapshotEvent;
 
 /// The mean number of requests that a node gets in a run.
 const REQUESTS: u64 = 5;

@@ -1,4 +1,4 @@
-//! The active site is lost after the cluster has converged, and the operator runs `site take-over` on a
+//! The active site is lost after the cluster has converged, and the operator runs `recover` on a
 //! standby node. The forced-recovery phase (`campaigns/survivors.rs`) then brings the lost site back.
 //!
 //! # Invariants
@@ -17,9 +17,9 @@ use crate::world::paths::Traffic;
 use crate::world::{Event, World};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::MembershipChange;
 use quorate_control::forced_recovery::online::{Refusal, Request};
 use quorate_control::forced_recovery::rules::OverrideRefusal;
+use quorate_control::membership::changes::MembershipChange;
 use quorate_control::sites::edit::SiteEdit;
 
 const CHORES: &[Chore] = &[chore!(take_over.lose_active_site), chore!(take_over.confirm_take_over)];
@@ -34,7 +34,7 @@ pub(crate) struct TakeOver {
     lost: u32,
     /// When that node crashes during the command, if it does.
     crash_at: Option<Nanos>,
-    /// The operator runs `site rejoin`, and not `rejoin` on each returning node.
+    /// The operator runs `rejoin --site`, and not `rejoin` on each returning node.
     rejoins_site: bool,
 }
 
@@ -101,7 +101,7 @@ impl TakeOver {
         }
     }
 
-    /// Runs `site rejoin` for the returning nodes that have kept a divergent log. Returns false if
+    /// Runs `rejoin --site` for the returning nodes that have kept a divergent log. Returns false if
     /// the operator must deal with each of them instead.
     pub(crate) fn rejoin_site(&mut self, world: &mut World, lost: &mut Lost) -> bool {
         if !self.rejoins_site {

@@ -5,10 +5,8 @@
 //!
 //! * `never_leads`: a node in that mode is never the leader.
 //! * `tie_breaker`: after the faults, exactly one such node votes beside an even number of main voters,
-//!   and none beside an odd number. In a cluster from an older release, the main voters are a majority.
+//!   and none beside an odd number.  
 //! * `tie_breaker`: a silent tie-breaker loses its vote.
-
-use core::sync::atomic::Ordering::Relaxed;
 
 use crate::check::Violation;
 use crate::faults::nemesis::{AGREE_NS, Phase};
@@ -16,7 +14,6 @@ use crate::faults::{Fault, Strike};
 use crate::features::Feature;
 use crate::world::World;
 use crate::world::plan::Plan;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::types::Nanos;
 
@@ -77,7 +74,7 @@ impl TieBreakers {
     ) -> Result<bool, Violation> {
         let voters = world.voters();
         let Some(node) = self.silent else {
-            let is_replaced = world.leader().is_some_and(|leader| began_with_marks(world, leader));
+            let is_replaced = world.leader().is_some();
             let has_vote =
                 |node: &usize| world.machines[*node].always_follower && voters.has(*node);
             let found = (0..world.plan.nodes).find(has_vote).filter(|_| is_replaced);
@@ -107,23 +104,11 @@ fn has_right_votes(world: &World, leader: usize) -> bool {
     let voters = || list.members().filter(|it| it.is_voter());
     let followers = voters().filter(|it| is_always_follower(world, it)).count();
     let mains = voters().count() - followers;
-    if !Capability::TieBreakers.is_enabled_at(process.controller.levels().in_use()) {
-        return true;
-    }
-    if !began_with_marks(world, leader) {
-        return followers < mains;
-    }
     // An observer that an operator has demoted is no spare.
     let spares = || list.members().filter(|it| it.solo & ListedMember::SPARE != 0);
     let has_follower = followers > 0 || spares().next().is_some();
     followers == usize::from(mains.is_multiple_of(2) && has_follower)
         && spares().all(|it| is_always_follower(world, it))
-}
-
-fn began_with_marks(world: &World, leader: usize) -> bool {
-    let process = world.machines[leader].process.as_ref().expect("it leads");
-    let level = process.shared.words().founding_level.load(Relaxed);
-    Capability::MarkedTieBreaker.is_enabled_at(level)
 }
 
 pub(super) fn await_tie_breaker(world: &mut World, waited_ns: u64) -> Result<bool, Violation> {

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use super::guest::Requests;
 use super::library::{Entry, Library};
 use super::load::STATED_COST_SHIFT;
-use super::old_clients::OLD_CLIENT;
 use super::reader::Wrote;
 use super::requests::{Commands, Question};
 use crate::check::{Note, Noted};
@@ -157,7 +156,6 @@ pub(crate) struct SimClient {
     name: Option<u64>,
     /// The session and the id of the current instance, once it has been open.
     opened: Option<(SessionId, u64)>,
-    may_be_careless: bool,
     /// The current instance has sent another command under a used number.
     mismatched: bool,
     /// The engine has rejected a command, so a session with strict order must be taken over.
@@ -205,7 +203,6 @@ impl SimClient {
             first_ticket: None,
             name: None,
             opened: None,
-            may_be_careless: plan.compares_all_commands(),
             mismatched: false,
             halted: false,
             has_resumed: false,
@@ -325,10 +322,7 @@ impl SimClient {
 
     /// The current ticket, and the commands to resend with it.
     fn to_resend(&self, copied: bool) -> Option<Handover> {
-        // Until a takeover has ended, the ticket has an old number, which makes a resumption careless.
-        let is_stale = self.opened.is_none() && !self.has_resumed && !self.may_be_careless;
-        let ticket =
-            self.library.ticket().filter(|_| !self.mismatched && !self.closes && !is_stale)?;
+        let ticket = self.library.ticket().filter(|_| !self.mismatched && !self.closes)?;
         let again = (self.waiting.iter().map(|(request, waiting)| (*request, *waiting)))
             .chain(self.again.iter().copied())
             .filter(|(request, _)| matches!(request, Request::Command(_)))
@@ -402,9 +396,7 @@ impl SimClient {
                 let ticket = self.library.ticket();
                 let claimed = self.first_ticket.is_some() || self.name.is_some();
                 self.first_ticket = self.first_ticket.or(ticket);
-                let id =
-                    plan.is_old_client(self.number).then_some(OLD_CLIENT).or(self.library.id());
-                self.opened = ticket.map(|ticket| ticket.session()).zip(id);
+                self.opened = ticket.map(|ticket| ticket.session()).zip(self.library.id());
                 self.note(Noted::Opened { claimed, takeover: self.library.takeover().cloned() });
             }
             _ if self.must_take_over() && self.is_satisfied() && !self.closes => {
@@ -533,10 +525,7 @@ impl SimClient {
             let number = commands.first as u32 as usize;
             return requests.send(&mut self.library, number, commands.length);
         }
-        let sent = match commands.send(&mut self.library, self.deadline) {
-            Err(Refusal::NO_DEADLINES) => commands.send(&mut self.library, None)?,
-            sent => sent?,
-        };
+        let sent = commands.send(&mut self.library, self.deadline)?;
         self.note(Noted::Sent { number: sent.0, hash: commands.hash() });
         Ok(sent)
     }

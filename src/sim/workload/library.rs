@@ -23,12 +23,12 @@ impl Plan {
 
     /// Whether this client waits for the confirmation of a close, also without a name.
     pub(crate) fn confirms_closes(&self, client: usize) -> bool {
-        let is_able = !self.has_gateway(client) && !self.is_old_client(client);
-        self.uses(Feature::Closes) && is_able && self.chance("confirmed-closes", 30)
+        self.uses(Feature::Closes)
+            && !self.has_gateway(client)
+            && self.chance("confirmed-closes", 30)
     }
 
-    /// Each of a gateway's safeguards must be enough alone. Envelopes without an owner stand for a
-    /// leader of release 0.1.3, which ignores the owner.
+    /// Each of a gateway's safeguards must be enough alone.
     pub(crate) fn safeguards(&self) -> Safeguards {
         let is_planted = self.mutant == Some(Mutant::ShareGatewaySession);
         let draw = self.below("gateway-safeguards", 3);

@@ -7,7 +7,6 @@ pub mod guest;
 pub(super) mod ledger;
 pub(super) mod library;
 pub(super) mod load;
-pub(super) mod old_clients;
 pub(super) mod reader;
 pub(super) mod requests;
 pub(super) mod schema;

@@ -13,7 +13,6 @@ use crossbeam_channel::Receiver;
 use crate::check::Violation;
 use crate::faults::nemesis::AGREE_NS;
 use crate::world::World;
-use quorate_base::frame::levels::SCHEMA_LEVEL;
 use quorate_machine::service::schema::{BuildSchema, Difference, TypeFaults};
 use quorate_machine::service::{MessageKind, Rejection, TextForm};
 
@@ -91,8 +90,7 @@ impl World {
 
     fn has_recorded_schema(&self, leader: usize) -> bool {
         let state = self.machines[leader].process.as_ref().expect("it leads").core.state();
-        let wanted = state.schema_to_record().filter(|_| state.feature_level() >= SCHEMA_LEVEL);
-        let Some(wanted) = wanted else { return true };
+        let Some(wanted) = state.schema_to_record() else { return true };
         self.machines.iter().filter(|machine| self.belongs(machine.node)).all(|machine| {
             machine.process.as_ref().is_some_and(|process| {
                 process.core.state().schema().revision() > 0

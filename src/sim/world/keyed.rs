@@ -52,9 +52,8 @@ fn has_valid_mac(keys: &Keyring, claim: Claim, bytes: &[u8]) -> bool {
 
 /// Whether a host computes AEGIS quickly, as seven in eight do. The real processor must not decide that.
 pub(crate) fn offers_aegis(plan: &Plan, host: Endpoint) -> bool {
-    let is_old = matches!(host, Endpoint::Client(client) if plan.is_old_client(client));
     let mut random = Prng::new(plan.seed ^ u64::from(host.address().port()) << 48);
-    plan.uses(Feature::Keys) && !is_old && random.below(8) != 0
+    plan.uses(Feature::Keys) && random.below(8) != 0
 }
 
 /// The key file with which every node and client begins.

@@ -16,7 +16,7 @@ use quorate_base::types::NodeId;
 use quorate_transport::auth::authenticator::Authenticator;
 use quorate_transport::auth::keys::Keyring;
 use quorate_transport::channel::loans::Lent;
-use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, FLAG_PADS, parse};
+use quorate_transport::stream::datagram::{DatagramHeader, FLAG_PADS, parse};
 use quorate_transport::stream::network::{Destination, Network, PathOptions, Recipients};
 
 /// The most datagrams that one poll returns.
@@ -104,8 +104,6 @@ impl Port {
 #[derive(Debug)]
 pub(crate) struct SimNetwork {
     own: Endpoint,
-    /// Its hellos lose the words that clients before release 0.1.3 leave at 0.
-    is_old_client: bool,
     offers_aegis: bool,
     members: Vec<Endpoint>,
     port: SharedPort,
@@ -131,7 +129,6 @@ impl SimNetwork {
         let options = (is_odd || is_node && plan.uses(Feature::NarrowLink)).then_some(options);
         Self {
             own,
-            is_old_client: matches!(own, Endpoint::Client(it) if plan.is_old_client(it)),
             offers_aegis: super::keyed::offers_aegis(plan, own),
             members,
             port,
@@ -230,10 +227,6 @@ impl Network for SimNetwork {
             header.position = (header.position.get() + (piece * room) as u64).into();
             if piece + 1 < count {
                 header.flags &= !FLAG_PADS;
-            }
-            if self.is_old_client && header.kind == DatagramKind::Hello as u8 {
-                header.position = 0.into();
-                header.commit = 0.into();
             }
             self.guard.number(&mut header);
             let tag = self.guard.tag(&header, [prefix, part]);

@@ -7,7 +7,7 @@ use quorate::service::built_in::book::BookLimits;
 use quorate::service::built_in::generator::Generator;
 use quorate::service::{Book, BuiltIn, Context, Reply, Service, ServiceKind};
 use quorate::session::{Answer, Outcome, SessionLimits, State, StateLimits};
-use quorate::types::{ClientSequence, Sequence, SessionId, Term, Timestamp};
+use quorate::types::{ClientSequence, Nanos, Sequence, SessionId, Term, Timestamp};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromZeros, IntoBytes};
 
@@ -113,8 +113,8 @@ fn applying_allocates_nothing() {
                 node.send(Kind::CommandBatch, other, 1, &failing);
                 node.send(Kind::Command, other, 2, &large);
                 node.state.query(&[], &mut Reply::new(&mut reply)).ok();
-                node.state.sessions_mut().touch(other, Timestamp(n));
-                node.state.sessions_mut().expired(Timestamp(n), Timestamp(0));
+                node.state.sessions_mut().hear(other, Nanos(n));
+                node.state.sessions_mut().silent(Nanos(n), Nanos(0));
                 node.close(other);
                 node.change_location(n);
             }

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 
 use quorate::client::{Client, ClientSettings, ClientState};
+use quorate::stream::channel::loans::Lent;
 use quorate::stream::channel::message::{AnswerHeader, AnswerKind};
 use quorate::stream::transport::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, WelcomeBody, parse,
+    DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_LANE, HelloBody, WelcomeBody, parse,
 };
 use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{
@@ -68,7 +69,7 @@ fn step_node(now: Nanos, lanes: &mut ChannelTable, network: &mut MemoryNetwork, 
         let (from, bytes) = network.datagram(index);
         let (received, kind, body) = parse(bytes, group).expect("ours");
         if received.flags & FLAG_LANE != 0 {
-            lanes.on_datagram(now, from, received, kind, body).expect("in order");
+            lanes.receive(now, from, received, kind, body, &Lent::NONE).expect("in order");
         } else if let Ok((hello, _)) = HelloBody::ref_from_prefix(body) {
             lanes.open(now, SessionId(1), hello.epoch.get(), from).expect("room");
             welcome = Some(WelcomeBody {
@@ -81,12 +82,13 @@ fn step_node(now: Nanos, lanes: &mut ChannelTable, network: &mut MemoryNetwork, 
             });
         }
         if let Some(welcome) = welcome {
-            let header = header(DatagramKind::Welcome);
+            let mut header = header(DatagramKind::Welcome);
+            header.flags = FLAG_DEADLINES;
             network.send(Destination::Address(from), &header, &[], welcome.as_bytes());
         }
     }
     while let Some(lane) = lanes.next_ready() {
-        let message = lanes.message(lane).expect("good").expect("whole");
+        let message = lanes.end(lane).message(lanes.pools()[0]).expect("good").expect("whole");
         let number = message.request().client_sequence();
         let bytes = message.payload.len();
         message.payload.copy_to(reply);
@@ -95,9 +97,9 @@ fn step_node(now: Nanos, lanes: &mut ChannelTable, network: &mut MemoryNetwork, 
             lanes.put_back(lane);
             break;
         }
-        lanes.consume(now, lane);
+        lanes.consume_front(now, lane, &Lent::NONE);
     }
-    lanes.transmit(now, network, &header(DatagramKind::Data), 64);
+    lanes.transmit_due(now, network, &header(DatagramKind::Data), &Lent::NONE, 64, |_| ());
 }
 
 #[test]

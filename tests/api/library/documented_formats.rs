@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 
 use zerocopy::IntoBytes;
 
-use quorate::control::constants::{Constant, Form};
-use quorate::control::lane::wire::{
+use quorate::control::admission::{Constant, Form};
+use quorate::control::catch_up::wire::{
     BytesBody, CatchUpHeader, GoneBody, MatchBody, MatchedBody, PartBody, RangeBody, SnapshotBody,
     WirePurpose,
 };

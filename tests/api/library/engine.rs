@@ -294,7 +294,7 @@ fn output_port_raises_the_soft_limit_of_open_files() {
         .set("output.subscribers_max", "300")
         .open(Sum::default())
         .unwrap();
-    let status = ask_value(&engine.settings().node.admin_socket, "status").unwrap();
+    let status = ask_value(&engine.settings().node.admin_socket, "status fresh").unwrap();
     println!("room for {}", status["subscribers"]["limit"]);
 }
 

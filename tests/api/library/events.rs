@@ -239,7 +239,8 @@ fn every_code_is_emitted_and_none_as_a_bare_number() {
         .filter_map(|rest| rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next())
         .collect();
     let unused: Vec<_> = names.filter(|name| !used.contains(name)).collect();
-    assert_eq!(unused, [""; 0]);
+    // These stay in the catalogue, so that no other event gets their codes.
+    assert_eq!(unused, ["EDGE_IGNORES_SETTINGS", "EDGE_MAY_NOT_READ_RUNS"]);
 }
 
 fn admin(engine: &Engine, line: &str) -> Value {

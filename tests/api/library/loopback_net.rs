@@ -1,23 +1,16 @@
 //! The network over real sockets on the loopback interface: unicast, multicast, offload, faults, and what is refused.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::{Duration, Instant};
-
-use quorate::io::clock::SystemClock;
-use quorate::io::process::cpu::{RunQueue, this_thread};
 
 use quorate::io::net::error::NetworkError;
 use quorate::io::net::faults::FaultSettings;
 use quorate::io::net::multicast::{MulticastSettings, probe};
 use quorate::io::net::udp::{Gso, Transport, UdpNetwork, UdpSettings};
-use quorate::io::wake::parking;
-use quorate::runtime::idle::{Deadlines, IdleKind, Idler};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_PADS, parse};
 use quorate::stream::transport::network::{Destination, Network};
-use quorate::types::{GroupId, Leadership, Nanos, NodeId, Position};
+use quorate::types::{GroupId, Leadership, NodeId, Position};
 
 const GROUP: GroupId = GroupId(77);
 
@@ -455,56 +448,4 @@ fn held_back_datagrams_come_when_they_are_due() {
     assert_eq!((seen.len(), &seen[0].body[..]), (1, &b"late"[..]));
     assert!(start.elapsed() >= Duration::from_millis(30));
     assert_eq!(networks[1].next_release(), None);
-}
-
-/// A thread that sends a heartbeat each 10 ms, answers those of others, and idles as a core does. Returns the share of a CPU
-/// it took.
-fn beat(mut network: UdpNetwork, seconds: u64) -> f64 {
-    let shared_cpu = Arc::new(AtomicBool::new(true));
-    let mut idler = Idler::new(IdleKind::default(), parking().unwrap().0, shared_cpu);
-    let queue = RunQueue::open(this_thread()).unwrap();
-    let before = queue.read().unwrap().ran_ns;
-    let start = SystemClock.now();
-    let (mut next, mut heard) = (start, 0);
-    loop {
-        let now = SystemClock.now();
-        if now.since(start) > seconds * Nanos::SECOND {
-            break;
-        }
-        let mut work = network.poll();
-        for index in 0..work {
-            let (from, bytes) = network.datagram(index);
-            if parse(bytes, GROUP).unwrap().1 == DatagramKind::Heartbeat {
-                heard += 1;
-                let mut answer = header(0, 0);
-                answer.kind = DatagramKind::Status as u8;
-                network.send(Destination::Address(from), &answer, &[], &[0; 72]);
-            }
-        }
-        if now >= next {
-            let mut beat = header(0, 0);
-            beat.kind = DatagramKind::Heartbeat as u8;
-            network.send(Destination::Members, &beat, &[], &[]);
-            next = next.plus(10 * Nanos::MILLISECOND);
-            work += 1;
-        }
-        let deadlines = Deadlines { sharp: None, soft: Some(next) };
-        idler.idle(work, deadlines, SystemClock.now(), network.descriptors(), || false);
-    }
-    assert!(heard >= 150 * seconds, "heard {heard} heartbeats of two others in {seconds} s");
-    (queue.read().unwrap().ran_ns - before) as f64 / (seconds * Nanos::SECOND) as f64
-}
-
-#[test]
-fn an_idle_node_with_heartbeats_takes_under_two_per_cent_of_a_core() {
-    let threads: Vec<_> =
-        open_all(3, |_| {}).into_iter().map(|network| thread::spawn(|| beat(network, 1))).collect();
-    for thread in threads {
-        let share = thread.join().unwrap();
-        println!("{:.2} % of a core", share * 100.0);
-        // Code that is not optimised spends more on each wake-up, and twice that on a busy host. A
-        // thread that took heartbeats for traffic would stay awake for at least a fifth of the time.
-        let limit = if env!("QUORATE_OPT_LEVEL") == "0" { 0.1 } else { 0.02 };
-        assert!(share < limit, "{:.2} % of a core", share * 100.0);
-    }
 }

@@ -24,7 +24,6 @@ mod stream_world;
 mod watched;
 
 mod book_q1;
-mod capabilities;
 mod channel_garbage;
 mod cli_config;
 mod client_lanes;

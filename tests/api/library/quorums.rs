@@ -5,7 +5,7 @@ use quorate::control::message::VoterStatus;
 use quorate::frame::controls::GroupControl;
 use quorate::limits::NODES_MAX;
 use quorate::link::{Durability, DurabilityLevel};
-use quorate::replica::quorum::majority;
+use quorate::replica::leader::quorum::majority;
 use quorate::runtime::config::ConfigBuilder;
 use quorate::types::{Incarnation, Leadership, Nanos, NodeId};
 

@@ -1,15 +1,10 @@
 //! Each kind of fault is found, and only that fault.
 
-use std::net::UdpSocket;
-use std::time::Duration;
-use std::{fs, thread};
+use std::fs;
 
 use quorate::runtime::{read_keys, write_keys};
 use quorate::stream::auth::keys::{Key, KeyKind};
-use quorate::stream::channel::local_read::{LocalAnswerBody, LocalQueryBody};
-use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use serde_json::json;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use crate::doctor::lab::{host_name, in_lab, succeed, until, with_group};
 use crate::hosts::address;
@@ -226,39 +221,5 @@ fn node_whose_name_is_not_on_its_host_starts_with_the_advised_setting() {
         fs::write(file, text.replace("[node]", "[node]\nbind = '0.0.0.0'")).unwrap();
         lab.start(0);
         until("the node runs", || !lab.status(0).is_null());
-    });
-}
-
-/// Node 1 is a stand-in that answers local queries without the flag for diagnostic requests.
-#[test]
-fn old_peer_is_reported_and_gets_no_diagnostic_request() {
-    in_lab(|lab| {
-        let here = address(lab.hosts.clients() as u16);
-        lab.init(|node| if node == 1 { here.clone() } else { address(node) });
-        let [data, control] = [9000, 9001].map(|port| UdpSocket::bind((&*here, port)).unwrap());
-        data.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
-        let mut buffer = [0; 2048];
-        let diagnosis = thread::scope(|scope| {
-            let doctor = scope.spawn(|| lab.doctor(0));
-            while !doctor.is_finished() {
-                let Ok((_, from)) = data.recv_from(&mut buffer) else { continue };
-                let (mut header, body) = DatagramHeader::read_from_prefix(&buffer).unwrap();
-                (header.kind, header.node) = (DatagramKind::LocalAnswer as u8, 1.into());
-                let nonce = LocalQueryBody::read_from_prefix(body).unwrap().0.nonce;
-                let answer = LocalAnswerBody { nonce, ..LocalAnswerBody::new_zeroed() };
-                let mut datagram = [header.as_bytes(), answer.as_bytes()].concat();
-                let keys = read_keys(&lab.path("g/group.key"), &KeyKind::ALL).unwrap();
-                let tag = keys.signer(KeyKind::Client).unwrap().tag(&[&datagram]);
-                datagram.extend(tag.to_le_bytes());
-                data.send_to(&datagram, from).unwrap();
-            }
-            doctor.join().unwrap()
-        });
-        diagnosis.says("1 data port", "good: ").says("1 path MTU", "good: ");
-        for check in ["1 control port", "1 clock", "1 keys"] {
-            diagnosis.says(check, "unknown: the peer's version is too old");
-        }
-        control.set_nonblocking(true).unwrap();
-        control.recv(&mut buffer).unwrap_err();
     });
 }

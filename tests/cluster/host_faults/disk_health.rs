@@ -43,6 +43,7 @@ fn absent_member_does_not_fill_the_disk_and_returns_with_a_snapshot() {
 
 #[test]
 fn lack_of_inodes_is_named() {
+    crate::group::allow_errors!(DISK_FULL);
     with_private_mounts(|| {
         let mut group = Group::found(1, "echo", &[SMALL, SMALL_DISK].concat());
         let _disk =

@@ -35,7 +35,7 @@ fn host_files_do_not_prevent_start_repair_or_restore() {
     succeeded(&group.run(0, "backup", &["--to", backup.to_str().unwrap()]));
     fs::remove_dir_all(group.data(0)).unwrap();
     add_host_files(group.data(0));
-    succeeded(&group.run(0, "restore", &["--from", backup.to_str().unwrap()]));
+    succeeded(&group.run(0, "recover", &["--yes", "--from", backup.to_str().unwrap()]));
     let group = group.start_all();
     assert_serves(&group);
     assert!(HOST_FILES.iter().all(|name| group.data(0).join(name).exists()));

@@ -27,6 +27,7 @@ fn fill(path: &Path) {
 
 #[test]
 fn node_keeps_writing_its_allocated_segments_on_a_full_btrfs() {
+    crate::group::allow_errors!(DISK_FULL);
     with_private_mounts(|| {
         let limits = ["disk.low_bytes=2097152", "disk.full_bytes=524288"];
         let mut group = Group::found(1, "echo", &[SMALL, &limits].concat());

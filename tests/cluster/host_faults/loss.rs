@@ -7,8 +7,9 @@ use serde_json::Value;
 use crate::group::{Group, SMALL, STEADY};
 use crate::host_faults::support::{assert_serves, log_tool, succeeded};
 
-/// Node 0 acknowledges commands that node 1 lacks. Node 1 goes on alone, and node 0 discards with `flags`.
-fn discard_acknowledged_commands(flags: &[&str]) -> Group {
+/// Node 0 acknowledges commands that node 1 lacks. Node 1 goes on alone, and node 0 rejoins. It
+/// discards its whole log unless it has run beside node 1, and so `knows_divergence`.
+fn discard_acknowledged_commands(knows_divergence: bool) -> Group {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     assert_serves(&group);
     group.settle();
@@ -19,10 +20,12 @@ fn discard_acknowledged_commands(flags: &[&str]) -> Group {
     succeeded(&group.run(1, "recover", &["--yes"]));
     group.start_node(1);
     group.wait_until("node 1 leads", |statuses| statuses[0]["quorum"] == true);
-    group.start_node(0);
-    group.wait_for_event(0, "Q-1182");
-    group.stop(0);
-    succeeded(&group.run(0, "recover", &[&["--discard", "--yes"], flags].concat()));
+    if knows_divergence {
+        group.start_node(0);
+        group.wait_for_event(0, "Q-1182");
+        group.stop(0);
+    }
+    succeeded(&group.run(0, "rejoin", &["--yes"]));
     group
 }
 
@@ -41,7 +44,8 @@ fn promised_by_event(group: &Group) -> u64 {
 
 #[test]
 fn promised_count_of_a_cut_comes_from_the_event_and_is_unknown_without_it() {
-    let group = discard_acknowledged_commands(&[]);
+    crate::group::allow_forked_histories();
+    let group = discard_acknowledged_commands(true);
     let promised = promised_by_event(&group);
     assert!(promised >= 200);
     assert_eq!(promised_by_file(&group), [Some(promised)]);
@@ -57,7 +61,8 @@ fn promised_count_of_a_cut_comes_from_the_event_and_is_unknown_without_it() {
 
 #[test]
 fn promised_counts_of_a_whole_discarded_log_add_up_to_the_event() {
-    let group = discard_acknowledged_commands(&["--all"]);
+    crate::group::allow_forked_histories();
+    let group = discard_acknowledged_commands(false);
     let files = promised_by_file(&group);
     assert!(files.len() > 1, "{files:?}");
     assert_eq!(files.into_iter().sum::<Option<u64>>(), Some(promised_by_event(&group)));

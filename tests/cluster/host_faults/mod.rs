@@ -1,6 +1,7 @@
 //! Real nodes on awkward hosts: blocked outputs, foreign files, other users, and small or full file systems.
 
 mod disk_health;
+mod file_systems;
 mod foreign_files;
 mod full_disk;
 mod loss;

@@ -67,6 +67,7 @@ fn assert_user_owns_all_in(directory: &Path) {
 
 #[test]
 fn node_starts_on_a_root_owned_volume_also_after_root_has_repaired_it() {
+    crate::group::allow_errors!(RECOVERY_INTERRUPTED);
     let Some(group) = unprivileged_group() else { return };
     create_directory(group.data(0), (0, GROUP, 0o2775));
     assert_runs_as_user(&group);
@@ -93,7 +94,7 @@ fn node_starts_after_root_has_restored_a_backup() {
     for directory in [Some((USER, GROUP, 0o700)), Some((0, GROUP, 0o775)), None] {
         fs::remove_dir_all(group.data(0)).unwrap();
         directory.inspect(|access| create_directory(group.data(0), *access));
-        succeeded(&group.run(0, "restore", &["--from", backup.to_str().unwrap()]));
+        succeeded(&group.run(0, "recover", &["--yes", "--from", backup.to_str().unwrap()]));
         assert_runs_as_user(&group);
     }
 }
@@ -139,10 +140,12 @@ fn root_follows_the_users_link_to_the_data_but_none_to_its_own_files() {
     let file = roots.join("file");
     fs::write(&file, "untouched").unwrap();
     let rebuild = ["recover", "--rebuild-state", "--yes"].as_slice();
+    let backup = group.path().join("backup").display().to_string();
+    succeeded(&group.run(0, "backup", &["--to", &backup]));
     for (name, target, command) in [
         ("lock", &file, rebuild),
         ("events.jsonl", &file, rebuild),
-        (".set-aside-1", &roots.join("empty"), ["set-aside", "--yes"].as_slice()),
+        (".set-aside-1", &roots.join("empty"), ["recover", "--from", &backup, "--yes"].as_slice()),
     ] {
         fs::create_dir_all(roots.join("empty")).unwrap();
         let path = disk.join(name);
@@ -239,7 +242,7 @@ fn root_uses_no_key_socket_or_directory_of_its_own_that_the_nodes_user_names() {
     fs::write(roots.join("node.state"), "").unwrap();
     fs::write(data.join("set-aside.unfinished"), "").unwrap();
     link(&roots, &data.join(".set-aside-1"));
-    refuses("root does not follow", &["set-aside", "--yes"]);
+    refuses("root does not follow", &["recover", "--from", "backup", "--yes"]);
 }
 
 #[test]

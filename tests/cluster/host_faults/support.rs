@@ -64,7 +64,7 @@ impl Process {
     fn wait_for_status(&mut self, what: &str, wanted: fn(Value) -> bool) {
         wait(what, || {
             assert_eq!(self.child.try_wait().unwrap(), None, "the node has exited");
-            self.ask("status").is_some_and(wanted)
+            self.ask("status fresh").is_some_and(wanted)
         });
     }
 

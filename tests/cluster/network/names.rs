@@ -168,9 +168,6 @@ fn a_member_added_by_name_keeps_it_through_snapshots_and_restarts() {
         commit(&mut group, 1, 100);
         let folder = group.path().join("group");
         let add = ["add", "--data", "late.test:9000", "--dir", folder.to_str().unwrap()];
-        let refused = group.run(0, "member", &add);
-        assert!(err(&refused).contains("node 1 has not reported support for DNS names"));
-        assert_eq!(refused.status.code(), Some(1));
 
         group.start_node(1);
         group.wait_until("it has announced itself", |_| group_run_succeeds(&folder, &add));
@@ -179,7 +176,6 @@ fn a_member_added_by_name_keeps_it_through_snapshots_and_restarts() {
         commit(&mut group, 1, 100);
         assert!(group.run(0, "snapshot", &[]).status.success());
         group.stop_all();
-        assert!(group.data(0).join("needs-newer-quorate-feature-level-1").exists());
 
         move_host(lab, 2, 33);
         dns.set(&[("late.test", 33)]);
@@ -251,7 +247,7 @@ fn an_edge_connects_once_the_name_of_a_node_resolves() {
         let mut group = lab.start(&["edge.listen=0.0.0.0:9500"]);
         let site = group.path().join("site");
         let mut cert = quorate();
-        cert.args(["cert", "site", "london", "--config"]).arg(&group.nodes[0].file);
+        cert.args(["cert", "location", "london", "--config"]).arg(&group.nodes[0].file);
         let made = cert.arg("--to").arg(&site).output().unwrap();
         assert!(made.status.success(), "{}", err(&made));
         let log = group.path().join("edge.out");

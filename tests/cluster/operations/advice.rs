@@ -47,6 +47,7 @@ fn wait_for_plan(group: &Group, node: usize, subcommand: &str, args: &[&str], pa
 
 #[test]
 fn unfenced_host_that_serves_raises_an_alert_and_each_plan_counts_both_sides() {
+    crate::group::allow_forked_histories();
     let mut group = stopped(2, &OBSERVERS[..1]);
     let backup = group.path().join("backup").display().to_string();
     succeeds(&group, 0, "backup", &["--to", &backup]);
@@ -116,7 +117,8 @@ fn check_console_without_supervisor(group: &mut Group) {
 }
 
 #[test]
-fn stopped_node_that_waits_for_a_later_generation_discards_without_the_flag_all() {
+fn stopped_node_that_waits_for_a_later_generation_discards_its_whole_log() {
+    crate::group::allow_forked_histories();
     let mut group = stopped(2, &OBSERVERS[..1]);
     succeeds(&group, 1, "recover", &["--yes"]);
     commit_alone(&mut group, 0, 3);
@@ -128,8 +130,8 @@ fn stopped_node_that_waits_for_a_later_generation_discards_without_the_flag_all(
     group.stop(0);
     check_console_without_supervisor(&mut group);
     let parts = ["this node has up to 3 commands", "has up to 5 commands", "kept      nothing"];
-    wait_for_plan(&group, 0, "recover", &["--discard"], &parts);
-    succeeds(&group, 0, "recover", &["--discard", "--yes"]);
+    wait_for_plan(&group, 0, "rejoin", &[], &parts);
+    succeeds(&group, 0, "rejoin", &["--yes"]);
     group.start_node(0);
     group.settle();
     group.stop_all();
@@ -138,6 +140,7 @@ fn stopped_node_that_waits_for_a_later_generation_discards_without_the_flag_all(
 
 #[test]
 fn waiting_node_shows_the_last_comparison_while_the_other_side_is_down() {
+    crate::group::allow_forked_histories();
     let mut group = stopped(2, &OBSERVERS[..1]);
     succeeds(&group, 1, "recover", &["--yes"]);
     commit_alone(&mut group, 0, 3);
@@ -160,6 +163,7 @@ fn waiting_node_shows_the_last_comparison_while_the_other_side_is_down() {
 
 #[test]
 fn status_names_the_recovery_that_is_accepted() {
+    crate::group::allow_forked_histories();
     let mut group = stopped(3, OBSERVERS);
     group.start_node(0);
     group.start_node(1);
@@ -199,6 +203,7 @@ fn status_names_the_recovery_that_is_accepted() {
 
 #[test]
 fn diverged_node_points_to_the_diverged_member_with_the_longer_log() {
+    crate::group::allow_forked_histories();
     let mut group = stopped(3, OBSERVERS);
     (0..2).for_each(|node| group.start_node(node));
     commit(&group, 1);
@@ -219,6 +224,7 @@ fn diverged_node_points_to_the_diverged_member_with_the_longer_log() {
 
 #[test]
 fn commands_and_not_bytes_decide_whether_a_site_rejoins() {
+    crate::group::allow_forked_histories();
     let mut group =
         Group::start(2, "echo", &[SMALL, STEADY, SITES, &["threads.idle=park"]].concat());
     let mut caller = group.client("large");

@@ -13,7 +13,7 @@ use crate::services::forced::{
 
 fn wait_for_problem(group: &Group, asked: usize, member: usize, problem: &str) {
     every_ms(100).get(|| {
-        let text = out(&group.run(asked, "status", &["--group", "--json"]));
+        let text = out(&group.run(asked, "status", &["--cluster", "--json"]));
         let table: Value = serde_json::from_str(&text).unwrap();
         if table["members"][member]["problems"].to_string().contains(problem) {
             return Ok(());
@@ -24,7 +24,7 @@ fn wait_for_problem(group: &Group, asked: usize, member: usize, problem: &str) {
 
 /// Stops the group of `node`, and returns the members that were left out.
 fn stop_group(group: &mut Group, node: usize) -> Value {
-    let output = group.run(node, "stop", &["--group", "--json"]);
+    let output = group.run(node, "stop", &["--cluster", "--json"]);
     assert!(output.status.success() && err(&output).contains("was not stopped"), "{output:?}");
     assert!(group.wait_end(node).success());
     serde_json::from_str::<Value>(&out(&output)).unwrap()["left_out"].clone()
@@ -44,6 +44,7 @@ fn assert_refuses_reads(group: &Group, node: usize) {
 
 #[test]
 fn old_leader_stops_for_good_even_if_the_new_one_has_removed_it() {
+    crate::group::allow_forked_histories();
     let mut group = with_observer();
     commit(&group, 1);
     group.settle();
@@ -81,6 +82,7 @@ fn old_leader_stops_for_good_even_if_the_new_one_has_removed_it() {
 /// Node 0 is forced last, and so has the higher generation.
 #[test]
 fn of_two_independent_recoveries_the_one_that_serves_goes_on_and_the_other_rejoins() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(2, "echo", &[SMALL, STEADY].concat());
     group.settle();
     group.stop_all();
@@ -95,8 +97,8 @@ fn of_two_independent_recoveries_the_one_that_serves_goes_on_and_the_other_rejoi
     commit(&group, 1);
     group.start_node(0);
     group.wait_for_event(0, "Q-1422");
-    refused(&group, 0, "recover", &["--discard"], "nothing was changed");
-    succeeds(&group, 0, "recover", &["--discard", "--yes"]);
+    refused(&group, 0, "rejoin", &[], "nothing was changed");
+    succeeds(&group, 0, "rejoin", &["--yes"]);
     assert_eq!((leader(&mut group), lost_commands(&group, 0)), (1, 3));
     group.settle();
     group.stop_all();
@@ -106,6 +108,7 @@ fn of_two_independent_recoveries_the_one_that_serves_goes_on_and_the_other_rejoi
 /// Node 1 starts first, and has the higher generation. Neither is a reason to win.
 #[test]
 fn histories_that_both_have_commands_wait_until_a_recovery_chooses_one() {
+    crate::group::allow_forked_histories();
     let mut group = with_observer();
     commit(&group, 1);
     group.settle();
@@ -140,6 +143,7 @@ fn histories_that_both_have_commands_wait_until_a_recovery_chooses_one() {
 
 #[test]
 fn observer_of_a_test_cluster_waits_and_its_discard_warns_of_the_longer_log() {
+    crate::group::allow_forked_histories();
     let mut group = with_observer();
     commit(&group, 50);
     group.settle();
@@ -151,9 +155,9 @@ fn observer_of_a_test_cluster_waits_and_its_discard_warns_of_the_longer_log() {
     group.wait_until("the observer waits", |all| all[1]["histories"]["superseded"].is_string());
     assert_refuses_reads(&group, 1);
     let kept = commit(&group, 1);
-    let plan = out(&group.run(1, "recover", &["--discard"]));
+    let plan = out(&group.run(1, "rejoin", &[]));
     assert!(plan.contains("warning: this node has a longer log"), "{plan}");
-    succeeds(&group, 1, "recover", &["--discard", "--yes"]);
+    succeeds(&group, 1, "rejoin", &["--yes"]);
     group.settle();
     group.stop_all();
     group.replay_all().assert_holds(&kept);
@@ -161,14 +165,15 @@ fn observer_of_a_test_cluster_waits_and_its_discard_warns_of_the_longer_log() {
 
 #[test]
 fn node_that_was_forced_by_mistake_rejoins_after_a_discard_of_its_whole_log() {
+    crate::group::allow_forked_histories();
     let mut group = with_observer();
     group.settle();
     group.stop_all();
     succeeds(&group, 1, "recover", &["--yes"]);
     group.start_node(0);
     let kept = commit(&group, 1);
-    refused(&group, 1, "recover", &["--discard", "--yes"], "repeat the command with --all");
-    succeeds(&group, 1, "recover", &["--discard", "--all", "--yes"]);
+    assert!(out(&group.run(1, "rejoin", &[])).contains("kept      nothing"));
+    succeeds(&group, 1, "rejoin", &["--yes"]);
     group.start_node(1);
     group.settle();
     assert_eq!(leader(&mut group), 0);
@@ -178,6 +183,7 @@ fn node_that_was_forced_by_mistake_rejoins_after_a_discard_of_its_whole_log() {
 
 #[test]
 fn removed_member_refuses_reads_and_stops_nobody_even_if_it_is_forced() {
+    crate::group::allow_forked_histories();
     let mut group = with_observer();
     group.settle();
     group.stop(1);
@@ -199,6 +205,7 @@ fn removed_member_refuses_reads_and_stops_nobody_even_if_it_is_forced() {
 /// Nodes with different settings accept nothing from each other, so neither side can give way.
 #[test]
 fn split_brain_between_different_settings_raises_the_alarm() {
+    crate::group::allow_forked_histories();
     let mut group = with_observer();
     commit(&group, 1);
     group.settle();
@@ -226,6 +233,7 @@ fn split_brain_between_different_settings_raises_the_alarm() {
 /// Without certificates, the leader cannot ask the members for their status.
 #[test]
 fn diverged_member_is_shown_and_does_not_block_a_group_stop() {
+    crate::group::allow_forked_histories();
     let group = Group::found_with(3, "echo", SMALL, |init, _| {
         init.args(["--nodes", "3", "--no-keys"]);
         Vec::new()
@@ -259,6 +267,7 @@ fn hung_member_does_not_count_as_down() {
 
 #[test]
 fn running_survivor_makes_no_plan_while_a_member_hangs() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(2, "echo", &[SMALL, STEADY].concat());
     group.settle();
     group.stop(0);

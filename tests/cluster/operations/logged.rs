@@ -12,6 +12,7 @@ use crate::services::forced::{commit, refused, succeeds, wait_until_whole};
 
 #[test]
 fn promoted_observer_keeps_its_vote_across_a_restart_and_can_recover() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(2, "echo", &[SMALL, &["members.1.observer=true"]].concat());
     succeeds(&group, 0, "member", &["promote", "1"]);
     wait_until_whole(&mut group);
@@ -34,6 +35,7 @@ fn file_may_follow_a_logged_change_of_the_durability() {
 
 #[test]
 fn always_slave_process_is_never_left_as_the_only_possible_leader() {
+    crate::group::allow_forked_histories();
     let mut group =
         Group::found(3, "echo", &[SMALL, STEADY, &["members.2.priority=never"]].concat());
     let slave = || {

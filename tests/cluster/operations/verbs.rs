@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use crate::group::{Group, SMALL, STEADY, err, out};
+use crate::group::{Group, SMALL, STEADY, out};
+use crate::processes::backup::set_aside;
 use crate::services::forced::{commit, leader, refused, succeeds, wait_until_whole};
 
 fn three() -> Group {
@@ -22,6 +23,7 @@ fn wait_for_advice(group: &mut Group, node: usize, advice: &str) {
 
 #[test]
 fn late_master_waits_also_while_the_majority_is_down() {
+    crate::group::allow_forked_histories();
     let mut group = three();
     group.settle();
     group.stop_all();
@@ -65,6 +67,7 @@ fn late_master_waits_also_while_the_majority_is_down() {
 
 #[test]
 fn abandoned_restore_discards_no_later_command() {
+    crate::group::allow_forked_histories();
     let mut group =
         Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
     group.settle();
@@ -87,6 +90,7 @@ fn abandoned_restore_discards_no_later_command() {
 
 #[test]
 fn replaced_host_stops_although_it_knows_no_member_that_is_left() {
+    crate::group::allow_forked_histories();
     let mut group =
         Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
     group.settle();
@@ -110,19 +114,20 @@ fn replaced_host_stops_although_it_knows_no_member_that_is_left() {
 
 #[test]
 fn last_copy_is_protected_and_an_old_disk_brings_the_cluster_back() {
+    crate::group::allow_forked_histories();
     let mut group = three();
     let kept = commit(&group, 20);
     group.settle();
     group.stop_all();
     for node in [1, 2] {
-        let output = group.run(node, "set-aside", &["--yes"]);
-        assert!(err(&output).contains("may be the last complete copy"), "{output:?}");
+        refused(&group, node, "rejoin", &["--yes"], "may be the only copy");
+        set_aside(&group, node);
     }
     (0..3).for_each(|node| group.start_node(node));
     wait_for_advice(&mut group, 1, "`quorate recover` on node 0");
     group.wait_for_event(1, "Q-1423");
     group.stop(0);
-    refused(&group, 0, "set-aside", &["--yes"], "last complete copy");
+    refused(&group, 0, "rejoin", &["--yes"], "may be the only copy");
     fs::remove_dir_all(group.data(0)).unwrap();
     let old = group.data(1).join(".set-aside-1").display().to_string();
     succeeds(&group, 0, "recover", &["--from", &old, "--yes"]);
@@ -134,6 +139,7 @@ fn last_copy_is_protected_and_an_old_disk_brings_the_cluster_back() {
 
 #[test]
 fn restore_of_one_node_never_rolls_the_cluster_back_and_a_recovery_does_without_a_host() {
+    crate::group::allow_forked_histories();
     let mut group = three();
     let kept = commit(&group, 5);
     group.settle();
@@ -143,9 +149,8 @@ fn restore_of_one_node_never_rolls_the_cluster_back_and_a_recovery_does_without_
     commit(&group, 50);
     let from = ["--from", &backup, "--yes"];
     refused(&group, 1, "recover", &from, "still serving");
-    let plan = out(&group.run(1, "restore", &from));
+    let plan = out(&group.run(1, "rejoin", &from[..2]));
     assert!(plan.contains("Leave the other nodes as they are"), "{plan}");
-    assert!(!group.data(1).join("snapshots/.awaited-history").exists());
     succeeds(&group, 1, "rejoin", &from);
     group.stop_all();
     group.start_node(1);

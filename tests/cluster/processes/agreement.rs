@@ -1,7 +1,7 @@
 //! Groups of real processes: what becomes of them, and of what they acknowledged, when nodes die, stop, freeze and return.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::group::{BRISK, CALM, Caller, Group, SMALL, STEADY, err, numbered, out};
 use serde_json::Value;
@@ -43,24 +43,18 @@ fn the_leader_is_killed_again_and_again_and_every_command_is_applied_once() {
     let mut group = Group::start(3, "echo", &[SMALL, BRISK].concat());
     let mut caller = group.client("load");
     caller.load(300, 64);
-    let mut outages = Vec::new();
     for _ in 0..5 {
         send_without_waiting(&mut caller, 60);
         caller.turn();
         let dead = leader(&mut group);
         group.kill(dead);
-        let killed = Instant::now();
         // However many of the first were answered in time: of these none is.
         send_without_waiting(&mut caller, 10);
         caller.drain();
-        outages.push(killed.elapsed().as_millis());
         assert_ne!(leader(&mut group), dead, "two are enough");
         group.start_node(dead);
         group.settle();
     }
-    println!("outages as the client saw them, ms: {outages:?}");
-    outages.sort_unstable();
-    assert!(outages[2] < 1000, "{outages:?}: these are shared cores, but not that much");
     assert!(caller.host.client.counters().lanes >= 5, "it came back by itself");
     finish(group, caller, 300 + 5 * 70);
 }

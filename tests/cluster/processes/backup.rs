@@ -11,7 +11,11 @@ use std::time::Instant;
 use crate::group::polling::wait;
 use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, err, numbered, out, quorate};
 use quorate::client::Outcome;
+use quorate::io::disk::files::FileDisk;
+use quorate::io::disk::read_only::BesideDisk;
+use quorate::io::disk::set_aside::Successor;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
+use quorate::journal::backup::Restoring;
 use serde_json::Value;
 
 /// Bytes of a segment of [`SMALL`].
@@ -45,8 +49,25 @@ fn slow_backup(group: &Group, node: usize, to: &Path) -> Child {
 }
 
 fn restore(group: &Group, node: usize, from: &Path, more: &[&str]) -> Output {
-    let from = ["--json", "--from", from.to_str().unwrap()];
-    group.run(node, "restore", &[&from, more].concat())
+    let from = ["--json", "--yes", "--from", from.to_str().unwrap()];
+    group.run(node, "recover", &[&from, more].concat())
+}
+
+/// Writes another cluster's backup into a node's empty data directory, and forces no generation. A drill
+/// does the same.
+pub(crate) fn copy_into(group: &Group, node: usize, backup: &Path) {
+    let settings = &group.nodes[node].settings.group;
+    let restoring =
+        Restoring { group: settings.id, segment_bytes: settings.segment_bytes, as_new_group: true };
+    let disk = FileDisk::open_for_node(group.data(node)).unwrap();
+    let from = BesideDisk::new(backup);
+    quorate::journal::backup::restore(&from, &disk, &restoring, &mut |_| Ok(())).unwrap();
+}
+
+/// Moves a stopped node's data to `.set-aside-N`, even if the cluster has no leader.
+pub(crate) fn set_aside(group: &Group, node: usize) {
+    let disk = FileDisk::open_unchanged(group.data(node)).unwrap();
+    quorate::io::disk::set_aside::set_aside(&disk, Successor::Nothing).unwrap();
 }
 
 fn verify(path: &Path) -> Output {
@@ -101,6 +122,7 @@ fn agree(group: &mut Group) -> Vec<Value> {
 
 #[test]
 fn a_backup_under_load_while_segments_leave_brings_a_lost_node_back() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM, QUICK].concat());
     let mut caller = group.client("load");
     grow(&mut group, &mut caller, 8);
@@ -132,12 +154,14 @@ fn a_backup_under_load_while_segments_leave_brings_a_lost_node_back() {
 
     group.kill(2);
     lose(&group, 2);
-    let done = json(&restore(&group, 2, &to, &[]));
+    leader(&mut group);
+    let rejoin = || group.run(2, "rejoin", &["--json", "--from", to.to_str().unwrap()]);
+    let done = json(&rejoin());
     assert_eq!(done["sequence"], taken["sequence"]);
     let names: Vec<_> = fs::read_dir(group.data(2)).unwrap().map(|e| e.unwrap().path()).collect();
     assert!(!names.iter().any(|name| name.ends_with("node.state")), "{names:?}");
-    let full = restore(&group, 2, &to, &[]);
-    assert_eq!(full.status.code(), Some(2), "it needs a confirmation: {}", err(&full));
+    let full = rejoin();
+    assert_eq!(full.status.code(), Some(1), "it needs a confirmation: {}", err(&full));
     group.start_node(2);
     agree(&mut group);
     assert!(group.told(2).contains("provisional=true"), "{}", group.told(2));
@@ -227,6 +251,7 @@ fn identity(group: &Group) -> String {
 
 #[test]
 fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
+    crate::group::allow_forked_histories();
     let settings = [SMALL, CALM].concat();
     let mut old = Group::start(3, "book", &settings);
     // Led more than once: the new group's terms are above those of the log.
@@ -248,32 +273,30 @@ fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
     assert!(stopped["sequence"].as_u64() >= taken["sequence"].as_u64(), "{stopped}");
 
     let new = Group::found(3, "book", &settings);
-    let as_new = ["--as-new-group", &identity(&new)];
+    let as_new = ["--as-new-cluster", &identity(&new)];
     let archive = old.data(1);
     let sources = ["--from", to.to_str().unwrap(), "--archive", archive.to_str().unwrap()];
-    let unconfirmed = new.run(0, "restore", &[&sources[..], &as_new[..]].concat());
+    let unconfirmed = new.run(0, "recover", &[&sources[..], &as_new[..]].concat());
     let plan = format!("{}{}", out(&unconfirmed), err(&unconfirmed));
     assert!(plan.contains("old cluster is not changed") && !plan.contains("stop all"), "{plan}");
-    for node in 0..3 {
-        let ordinary = restore(&new, node, &to, &[]);
-        assert_eq!(ordinary.status.code(), Some(2));
-        assert!(err(&ordinary).contains("--as-new-cluster"), "{}", err(&ordinary));
-        let done = json(&restore(&new, node, &to, &as_new));
-        assert_eq!(
-            (&done["group"], &done["of_group"]),
-            (&Value::from(identity(&new)), &taken["group"])
-        );
-    }
-    let again = err(&restore(&new, 0, &to, &as_new));
+    let ordinary = restore(&new, 0, &to, &[]);
+    assert_eq!(ordinary.status.code(), Some(2));
+    assert!(err(&ordinary).contains("--as-new-cluster"), "{}", err(&ordinary));
+    let done = json(&restore(&new, 0, &to, &as_new));
+    assert_eq!(
+        (&done["group"], &done["of_group"]),
+        (&Value::from(identity(&new)), &taken["group"])
+    );
+    let again = err(&new.run(0, "recover", &[&sources[..2], &as_new[..]].concat()));
     assert!(again.contains("nothing was changed; add --yes"), "{again}");
     let mut new = new.start_all();
     let statuses = new.settle();
     for status in &statuses {
         assert_eq!(status["state_hash"], statuses[0]["state_hash"]);
-        let newest = &status["snapshot"]["newest"];
-        assert_eq!(newest["state_hash"], snapshot["state_hash"], "the state is what it was there");
-        assert_eq!(newest["sequence"], snapshot["sequence"]);
     }
+    let newest = &statuses[0]["snapshot"]["newest"];
+    assert_eq!(newest["state_hash"], snapshot["state_hash"], "the state is what it was there");
+    assert_eq!(newest["sequence"], snapshot["sequence"]);
     send_orders(&new, 60..100);
     new.settle();
     new.stop_all();
@@ -283,6 +306,7 @@ fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
 
 #[test]
 fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
+    crate::group::allow_forked_histories();
     let settings = [SMALL, CALM, &["timing.session_timeout_min_ms=60000"]].concat();
     let mut old = Group::start(3, "echo", &settings);
     let mut caller = old.client("load");
@@ -302,7 +326,7 @@ fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
     old.stop_all();
 
     let new = Group::found(3, "echo", &settings);
-    let as_new = ["--as-new-group", &identity(&new)];
+    let as_new = ["--as-new-cluster", &identity(&new)];
     // One node is restored, the others are blank and take it over.
     json(&restore(&new, 1, &to, &as_new));
     let mut new = new.start_all();
@@ -325,7 +349,7 @@ fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
     new.kill(2);
     // Nor does it start on the new group's log.
     lose(&new, 2);
-    json(&restore(&new, 2, &to, &as_new));
+    copy_into(&new, 2, &to);
     new.start_node_with(2, &[&old_identity]);
     let ended = new.wait_end(2);
     assert_eq!(ended.code(), Some(3));
@@ -335,6 +359,7 @@ fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
 
 #[test]
 fn blank_nodes_of_a_restored_group_take_its_log_also_when_they_are_cut_short() {
+    crate::group::allow_forked_histories();
     // Nothing of the log leaves, and there is no snapshot: all of it is taken, at a mebibyte a second.
     let whole = [
         "snapshot.interval_bytes=0",
@@ -356,7 +381,7 @@ fn blank_nodes_of_a_restored_group_take_its_log_also_when_they_are_cut_short() {
     old.stop_all();
 
     let mut new = Group::found(3, "echo", &settings);
-    json(&restore(&new, 0, &to, &["--as-new-group", &identity(&new)]));
+    json(&restore(&new, 0, &to, &["--as-new-cluster", &identity(&new)]));
     (0..3).for_each(|node| new.start_node(node));
     let has = |new: &Group| {
         let status = new.status(2);
@@ -382,6 +407,7 @@ fn blank_nodes_of_a_restored_group_take_its_log_also_when_they_are_cut_short() {
 
 #[test]
 fn what_a_node_alone_has_decided_goes_on_as_a_group_of_three() {
+    crate::group::allow_forked_histories();
     let settings = [SMALL, CALM].concat();
     let mut alone = Group::start(1, "echo", &settings);
     let mut caller = alone.client("load");
@@ -392,11 +418,10 @@ fn what_a_node_alone_has_decided_goes_on_as_a_group_of_three() {
     alone.stop_all();
 
     let new = Group::found(3, "echo", &settings);
-    for node in 0..3 {
-        json(&restore(&new, node, &to, &["--as-new-group", &identity(&new)]));
-    }
+    json(&restore(&new, 0, &to, &["--as-new-cluster", &identity(&new)]));
     let mut new = new.start_all();
     assert!(!state.is_null() && new.settle().iter().all(|status| status["state_hash"] == state));
+    crate::services::forced::wait_until_whole(&mut new);
     // Any of them may go now, and the others go on.
     new.kill(1);
     let mut late = new.client("late");
@@ -411,7 +436,7 @@ fn what_a_node_alone_has_decided_goes_on_as_a_group_of_three() {
 /// Asserts that a new group with these settings refuses the backup, and names the difference.
 fn assert_refuses(service: &str, set: &[&str], backup: &Path, difference: &str) {
     let new = Group::found(1, service, &[SMALL, set].concat());
-    let refused = restore(&new, 0, backup, &["--as-new-group", &identity(&new)]);
+    let refused = restore(&new, 0, backup, &["--as-new-cluster", &identity(&new)]);
     assert!(err(&refused).contains(difference), "{}", err(&refused));
     assert_eq!((refused.status.code(), first(new.data(0))), (Some(2), u64::MAX));
 }
@@ -419,6 +444,8 @@ fn assert_refuses(service: &str, set: &[&str], backup: &Path, difference: &str) 
 #[test]
 fn backup_is_never_replayed_with_other_settings() {
     const LIMIT: &str = "group.book.orders_max=2";
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(REPLAY_MISMATCH);
     let mut old = Group::start(1, "book", &[SMALL, &[LIMIT]].concat());
     let orders = old.path().join("orders");
     fs::write(&orders, "new buy 1 @ 10 id 1\nnew buy 1 @ 11 id 2\nnew buy 9 @ 12 id 3\n").unwrap();
@@ -437,7 +464,7 @@ fn backup_is_never_replayed_with_other_settings() {
     assert_refuses("echo", &[LIMIT], &to, "but group.service is");
 
     let mut new = Group::found(1, "book", &[SMALL, &[LIMIT]].concat());
-    json(&restore(&new, 0, &to, &["--as-new-group", &identity(&new)]));
+    json(&restore(&new, 0, &to, &["--as-new-cluster", &identity(&new)]));
     // Without the description, the replay hashes still notice the other result.
     for refusal in ["orders_max is 2 in the backup", "Q-1262"] {
         new.start_node_with(0, &["group.book.orders_max=3"]);
@@ -451,6 +478,7 @@ fn backup_is_never_replayed_with_other_settings() {
 #[test]
 fn backup_without_a_description_is_checked_by_its_snapshot() {
     use quorate::journal::backup::Manifest;
+    crate::group::allow_forked_histories();
     let mut old = Group::start(1, "book", &[SMALL, &["group.book.orders_max=5"]].concat());
     send_orders(&old, 1..3);
     old.settle();
@@ -494,6 +522,7 @@ fn partial(to: &Path) -> PathBuf {
 
 #[test]
 fn a_backup_that_is_killed_leaves_nothing_that_looks_like_one() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     grow(&mut group, &mut caller, 6);
@@ -541,6 +570,7 @@ fn terminated_backup_removes_its_files_and_ends_by_the_signal() {
 
 #[test]
 fn a_damaged_backup_is_refused_by_name_and_nothing_is_written() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let nothing = Group::found(1, "echo", SMALL);
     let refused =
@@ -578,7 +608,7 @@ fn a_damaged_backup_is_refused_by_name_and_nothing_is_written() {
     fs::remove_file(to.join("notes")).unwrap();
     // A restore that is killed is no log: the node says so and does not start; the next restore goes on.
     let mut slow = quorate();
-    slow.args(["restore", "--bytes-per-second", "200000", "--config"]);
+    slow.args(["recover", "--yes", "--bytes-per-second", "200000", "--config"]);
     slow.arg(&group.nodes[0].file).arg("--from").arg(&to);
     let mut process = slow.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     let data = group.data(0).to_owned();
@@ -613,17 +643,6 @@ fn backup_without_its_manifest_fails_verification() {
 }
 
 #[test]
-fn backup_of_a_node_without_a_quorum_warns() {
-    let mut group = Group::start(2, "echo", SMALL);
-    group.client("load").call(b"command");
-    group.settle();
-    group.kill(1);
-    crate::services::forced::wait_without_quorum(&mut group);
-    let taken = group.run(0, "backup", &["--to", group.path().join("backup").to_str().unwrap()]);
-    assert!(taken.status.success() && err(&taken).contains("has no quorum"), "{taken:?}");
-}
-
-#[test]
 fn log_that_lost_its_newest_segment_is_not_good_and_is_not_backed_up() {
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
@@ -644,6 +663,7 @@ fn log_that_lost_its_newest_segment_is_not_good_and_is_not_backed_up() {
 
 #[test]
 fn backup_records_every_setting_that_init_needs() {
+    crate::group::allow_forked_histories();
     let mut old = Group::start(1, "echo", &[SMALL, CALM].concat());
     old.client("load").call(b"command");
     old.settle();
@@ -655,10 +675,10 @@ fn backup_records_every_setting_that_init_needs() {
     let recorded = recorded.filter(|(key, _)| key.starts_with("group."));
     let set: Vec<_> = recorded.map(|(key, it)| format!("{key}={}", it.as_str().unwrap())).collect();
     let set: Vec<_> = set.iter().map(String::as_str).collect();
-    let same = restore(&Group::found(1, "echo", &set), 0, &to, &["--as-new-group"]);
+    let same = restore(&Group::found(1, "echo", &set), 0, &to, &["--as-new-cluster"]);
     assert!(same.status.success() && err(&same).is_empty(), "{same:?}");
 
     let other = Group::found(1, "echo", &[&set[..], &["group.command_bytes_max=2048"]].concat());
-    let warned = restore(&other, 0, &to, &["--as-new-group"]);
+    let warned = restore(&other, 0, &to, &["--as-new-cluster"]);
     assert!(warned.status.success() && err(&warned).contains("but 2048 here"), "{warned:?}");
 }

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use crate::group::polling::every_ms;
 use crate::group::{CALM, Folder, Group, PATIENCE, SMALL, err, numbered, quorate};
 use quorate::client::Outcome;
-use quorate::control::constants::GroupConstants;
-use quorate::control::disk::DiskState;
+use quorate::control::admission::GroupConstants;
 use quorate::control::message::{Announce, Envelope, Message, VoterStatus};
+use quorate::control::monitor::disk::DiskState;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{Generation, GroupId, Leadership, NodeId, Term};
@@ -184,6 +184,7 @@ fn segments(group: &Group, node: usize) -> Vec<PathBuf> {
 /// Also checks: whoever cannot have its state back leads nobody.
 #[test]
 fn damage_in_the_middle_is_refused_with_its_range_and_never_cut() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     group.load(&mut caller, 200, 2000);
@@ -378,6 +379,7 @@ impl Drop for Mount {
 
 #[test]
 fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space() {
+    crate::group::allow_errors!(DISK_FULL);
     if !crate::programs::installed("mount") {
         return;
     }

@@ -77,6 +77,7 @@ fn backup_slice_and_snapshot_stop_before_the_logs_reserve() {
 
 #[test]
 fn slice_leaves_the_reserve_that_the_node_reports_and_otherwise_one_segment() {
+    crate::group::allow_errors!(DISK_FULL);
     if !has_mounts() {
         return;
     }
@@ -107,6 +108,7 @@ fn slice_leaves_the_reserve_that_the_node_reports_and_otherwise_one_segment() {
 
 #[test]
 fn snapshot_transfer_names_its_lack_of_space_and_ends_once_there_is_room() {
+    crate::group::allow_errors!(DISK_FULL);
     if !has_mounts() {
         return;
     }

@@ -336,7 +336,7 @@ fn a_group_stops_at_one_position_or_not_at_all() {
     });
     let why = format!("no response from node {other}; nothing was stopped");
     for asked in [lead, (lead + 2) % 3] {
-        let refused = group.run(asked, "stop", &["--group"]);
+        let refused = group.run(asked, "stop", &["--cluster"]);
         assert_eq!(refused.status.code(), Some(1));
         assert!(err(&refused).contains(&why), "{}", err(&refused));
     }
@@ -348,7 +348,7 @@ fn a_group_stops_at_one_position_or_not_at_all() {
     for number in 0..50 {
         caller.send(&crate::group::numbered(number, 64));
     }
-    let stopped = group.run((lead + 1) % 3, "stop", &["--group", "--json"]);
+    let stopped = group.run((lead + 1) % 3, "stop", &["--cluster", "--json"]);
     assert!(stopped.status.success(), "{}", err(&stopped));
     let told: Value = serde_json::from_str(&out(&stopped)).unwrap();
     for node in 0..3 {

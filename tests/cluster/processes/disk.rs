@@ -103,6 +103,7 @@ fn state(group: &mut Group, node: usize, state: &str) {
 
 #[test]
 fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
+    crate::group::allow_errors!(DISK_FULL);
     if !has_mounts() {
         return;
     }
@@ -132,6 +133,7 @@ fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
 
 #[test]
 fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
+    crate::group::allow_errors!(DISK_FULL);
     if !has_mounts() {
         return;
     }
@@ -161,6 +163,7 @@ fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
 
 #[test]
 fn leader_that_refuses_commands_for_lack_of_space_is_not_ready() {
+    crate::group::allow_errors!(DISK_FULL);
     if !has_mounts() {
         return;
     }
@@ -180,6 +183,7 @@ fn leader_that_refuses_commands_for_lack_of_space_is_not_ready() {
 
 #[test]
 fn full_disk_of_a_follower_is_not_taken_for_a_small_mtu() {
+    crate::group::allow_errors!(DISK_FULL);
     if !has_mounts() {
         return;
     }
@@ -208,6 +212,8 @@ fn full_disk_of_a_follower_is_not_taken_for_a_small_mtu() {
 
 #[test]
 fn survivor_with_a_full_disk_refuses_a_recovery_and_keeps_running() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(DISK_FULL);
     if !has_mounts() {
         return;
     }

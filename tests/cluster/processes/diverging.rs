@@ -60,6 +60,7 @@ fn mismatches(running: &Running) -> Vec<Event> {
 
 #[test]
 fn a_follower_whose_service_diverges_stops_and_the_others_go_on() {
+    crate::group::allow_errors!(NODE_STOPPED, STATE_HASH_MISMATCH);
     let every = &["group.state_hash_interval=8"][..];
     let group = Group::found(3, "echo", &[SMALL, CALM, every].concat());
     let mut nodes: Vec<_> = (0..3).map(|number| start(&group, number, number == 2)).collect();

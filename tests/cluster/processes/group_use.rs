@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::group::polling::every_ms;
 use crate::group::{CALM, Group, PATIENCE, SMALL, err, market_data, out, quorate, replay};
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, ReadOptions};
@@ -232,41 +233,32 @@ fn send_without_a_group_says_so() {
     assert_eq!(no_configuration.status.code(), Some(2), "{}", err(&no_configuration));
 }
 
-/// CPU time of all threads of a node, ns.
-fn cpu_ns(group: &Group, node: usize) -> u64 {
-    let tasks = format!("/proc/{}/task", group.process(node));
-    let ran = |task: fs::DirEntry| -> Option<u64> {
-        fs::read_to_string(task.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()
-    };
-    fs::read_dir(tasks).unwrap().flatten().filter_map(ran).sum()
-}
-
+/// A core that took heartbeats for traffic would poll for 2 ms after each, which is hundreds of cycles.
 #[test]
-fn a_group_at_rest_takes_under_two_per_cent_of_a_core_each() {
+fn cores_of_a_group_at_rest_sleep_between_heartbeats() {
+    const BUSY_CYCLES: u64 = 50;
     let mut group = Group::start(3, "echo", &[]);
     let mut caller = group.client("before");
     caller.load(20, 64);
     caller.close();
     group.settle();
-    // A host that halts for a leader timeout causes an election, which is no rest.
-    let shares = (0..5).find_map(|_| shares_at_rest(&group)).expect("the log goes on growing");
-    for (node, share) in shares.into_iter().enumerate() {
-        println!("node {node}: {:.2} % of a core", share * 100.0);
-        // Code that is not optimised spends more on each wake-up, and far more on the tag of each datagram.
-        let limit = if env!("QUORATE_OPT_LEVEL") == "0" { 0.15 } else { 0.02 };
-        assert!(share < limit, "node {node}: {:.2} % of a core", share * 100.0);
+    let cycles = |node: usize| {
+        let status = group.status(node).unwrap();
+        let mut threads = status["threads"].as_array().unwrap().iter();
+        let core = threads.find(|thread| thread["name"] == "core").unwrap();
+        ["cycles", "busy"].map(|name| core[name].as_u64().unwrap())
+    };
+    for node in 0..3 {
+        let mut before = cycles(node);
+        // One quiet stretch is enough. An earlier one may include what follows the traffic.
+        every_ms(100).get(|| {
+            let now = cycles(node);
+            let [all, busy] = [now[0] - before[0], now[1] - before[1]];
+            if busy >= BUSY_CYCLES {
+                before = now;
+            }
+            let sleeps = busy >= BUSY_CYCLES && all < 10 * busy;
+            sleeps.then_some(()).ok_or(format!("node {node}: {all} cycles, {busy} with work"))
+        });
     }
-}
-
-/// Of a core, by node, over some seconds. None: something was logged meanwhile.
-fn shares_at_rest(group: &Group) -> Option<[f64; 3]> {
-    // What follows traffic, and the last seal, are over.
-    thread::sleep(Duration::from_secs(1));
-    let tails = || [0, 1, 2].map(|node| group.word(node, "verified"));
-    let ran = || [0, 1, 2].map(|node| cpu_ns(group, node));
-    let (tails_before, before, start) = (tails(), ran(), Instant::now());
-    thread::sleep(Duration::from_secs(3));
-    let (after, took) = (ran(), start.elapsed());
-    let share = |node: usize| (after[node] - before[node]) as f64 / took.as_nanos() as f64;
-    (tails() == tails_before).then(|| [0, 1, 2].map(share))
 }

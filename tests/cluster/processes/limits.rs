@@ -46,7 +46,7 @@ fn start_with_room(group: &mut Group) {
 
 /// A client that has learned the raised limits sends several long commands at once.
 fn assert_welcome_has_the_raised_limits(group: &Group) {
-    let mut options = quorate::ConnectOptions::of(&group.nodes[0].settings, "later");
+    let mut options = quorate::client::raw::ConnectOptions::of(&group.nodes[0].settings, "later");
     options.in_flight_max = 100;
     let mut client = Caller::with(options);
     let too_long = client.host.client.send(&[0; 201]);
@@ -59,6 +59,7 @@ fn assert_welcome_has_the_raised_limits(group: &Group) {
 
 #[test]
 fn every_limit_rises_up_to_the_configured_room() {
+    crate::group::allow_errors!(LIMIT_EXCEEDS_ROOM);
     let initial = LIMITS.map(|(name, initial, _)| format!("group.{name}={initial}"));
     let patient = ["threads.idle=park", "timing.session_timeout_min_ms=60000"];
     let set = [&initial.each_ref().map(String::as_str)[..], &patient].concat();

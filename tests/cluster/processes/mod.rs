@@ -1,7 +1,8 @@
 //! Groups of real processes: everything that a user meets, as a user meets it.
 
 mod agreement;
-mod backup;
+pub(crate) mod backup;
+mod backup_currency;
 mod bad_input;
 mod bootstrap;
 mod bulk_writers;

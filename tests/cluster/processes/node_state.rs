@@ -103,6 +103,7 @@ fn a_node_state_of_another_group_is_refused_by_name() {
 
 #[test]
 fn a_node_whose_state_is_gone_beside_its_log_helps_to_elect_nobody() {
+    crate::group::allow_forked_histories();
     let (mut group, mut caller) = lived();
     group.start_node(0);
     group.start_node_with(1, BRISK);

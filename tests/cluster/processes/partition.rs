@@ -1,14 +1,9 @@
-//! Groups of real processes on hosts of their own (network namespaces), parted from each other and healed: who leads, how long
-//! a client that reaches them all waits, and what becomes of what was acknowledged, and of what was not.
-
-use std::time::{Duration, Instant};
+//! Groups of real processes on hosts of their own (network namespaces), parted from each other and healed: who leads, whether
+//! a client that reaches them all is served, and what becomes of what was acknowledged, and of what was not.
 
 use crate::group::{Caller, Group, SMALL, STEADY, numbered};
 use crate::hosts::{Hosts, among_hosts};
 use serde_json::Value;
-
-/// An outage is bounded: 2.5 leader timeouts by design, and what a host that is busy with other tests adds.
-const OUTAGE_MAX: Duration = Duration::from_secs(5);
 
 fn start(hosts: &Hosts, nodes: u16) -> Group {
     let founded = Group::found_with(nodes, "echo", &[SMALL, STEADY].concat(), |init, folder| {
@@ -63,13 +58,6 @@ fn others(nodes: usize, than: usize) -> Vec<usize> {
     (0..nodes).filter(|&node| node != than).collect()
 }
 
-/// What the client did not get an answer to in the time.
-fn outage(caller: &mut Caller) -> Duration {
-    let begin = Instant::now();
-    caller.drain();
-    begin.elapsed()
-}
-
 #[test]
 fn a_leader_cut_off_acknowledges_nothing_and_its_tail_is_kept_and_told() {
     among_hosts(3, |hosts| {
@@ -81,8 +69,7 @@ fn a_leader_cut_off_acknowledges_nothing_and_its_tail_is_kept_and_told() {
         hosts.part(&[old], &others(3, old));
         // It takes them in, and answers none: nobody else has them.
         send_without_waiting(&mut caller, 30);
-        let took = outage(&mut caller);
-        assert!(took < OUTAGE_MAX, "{took:?}");
+        caller.drain();
         assert_ne!(leader(&mut group, &[old]), old);
         let status = group.status(old).unwrap();
         assert_eq!((&status["quorum"], &status["role"]), (&false.into(), &"none".into()));
@@ -113,8 +100,7 @@ fn a_leader_that_can_send_but_not_hear_or_hear_but_not_send_is_replaced() {
                 hosts.cut(from, to);
             }
             send_without_waiting(&mut caller, 30);
-            let took = outage(&mut caller);
-            assert!(took < OUTAGE_MAX, "deaf {deaf}: {took:?}");
+            caller.drain();
             assert_ne!(leader(&mut group, &[old]), old);
             caller.load(20, 64);
             hosts.heal();

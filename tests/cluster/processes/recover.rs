@@ -32,6 +32,12 @@ fn refused_with(group: &Group, node: usize, more: &[&str]) -> (String, i32) {
     (err(&output), output.status.code().unwrap())
 }
 
+fn assert_keeps_the_only_copy(group: &Group, node: usize) {
+    let output = group.run(node, "rejoin", &["--yes"]);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(err(&output).contains("may be the only copy"), "{output:?}");
+}
+
 fn leader(group: &mut Group) -> usize {
     let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
     let statuses = group.wait_until("somebody leads", |statuses| statuses.iter().any(leads));
@@ -61,10 +67,10 @@ fn truncate(group: &Group, node: usize, entry: u64) -> PathBuf {
 
 /// The same where the node has found out where the logs part: nobody has to name the entry.
 fn discard(group: &Group, node: usize) -> PathBuf {
-    let asked = group.run(node, "recover", &["--discard"]);
+    let asked = group.run(node, "rejoin", &[]);
     assert_eq!(asked.status.code(), Some(1), "{}", out(&asked));
     assert!(out(&asked).contains("discarded ") && err(&asked).contains("nothing was changed"));
-    let output = group.run(node, "recover", &["--discard", "--yes", "--json"]);
+    let output = group.run(node, "rejoin", &["--yes", "--json"]);
     let told = json_lines(&output).remove(0);
     assert!(told["done"] == true && told["promised_entries"] == told["entries"], "{told}");
     assert_eq!(group.events_with(node, "Q-1184"), 1);
@@ -99,6 +105,7 @@ fn promote_the_others(group: &mut Group, survivor: usize) {
 /// Also checks: what is in force is told again and again.
 #[test]
 fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);
@@ -170,6 +177,7 @@ fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
 
 #[test]
 fn what_a_former_leader_had_alone_is_cut_counted_and_kept_by_itself() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);
@@ -213,6 +221,7 @@ fn what_a_former_leader_had_alone_is_cut_counted_and_kept_by_itself() {
 
 #[test]
 fn the_others_knew_of_commits_and_their_history_is_chosen_in_the_end() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -248,6 +257,7 @@ fn the_others_knew_of_commits_and_their_history_is_chosen_in_the_end() {
 
 #[test]
 fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -274,11 +284,8 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
     group.stop(late);
     let (why, code) = refused_with(&group, late, &["--overwrite"]);
     assert!(code == 1 && why.contains("stop that cluster first"), "{why}");
-    let (why, code) = refused_with(&group, third, &["--discard"]);
-    assert!(code == 1 && why.contains("no divergence"), "{why}");
     group.stop(hasty);
-    let (why, code) = refused_with(&group, late, &["--discard"]);
-    assert!(code == 1 && why.contains("may be the only copy"), "{why}");
+    assert_keeps_the_only_copy(&group, late);
     let said = json_lines(&group.run(late, "recover", &["--overwrite", "--yes", "--json"]));
     assert!(said[0]["opened"].is_string(), "{said:?}");
     group.start_node(late);
@@ -293,7 +300,7 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
     assert_eq!(kept["commands"], 20, "{kept}");
     group.start_node(hasty);
     // The third has nothing that the late one lacks, and gives up all of it anyway.
-    let output = group.run(third, "recover", &["--discard", "--all", "--yes", "--json"]);
+    let output = group.run(third, "rejoin", &["--yes", "--json"]);
     let told = json_lines(&output).remove(0);
     assert!(told["commands"] == 100 && told["done"] == true, "{told}");
     group.start_node_with(third, SOON);
@@ -304,6 +311,7 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
 
 #[test]
 fn leader_that_has_just_ended_is_no_reason_to_discard_its_log() {
+    crate::group::allow_forked_histories();
     let observers = ["members.1.observer=true", "members.2.observer=true"];
     let mut group = Group::start(3, "echo", &[SMALL, CALM, &observers].concat());
     let mut caller = group.client("load");
@@ -311,12 +319,12 @@ fn leader_that_has_just_ended_is_no_reason_to_discard_its_log() {
     group.settle();
     // The observers report a leader until their timeout.
     group.kill(0);
-    let (why, code) = refused_with(&group, 0, &["--discard", "--all"]);
-    assert!(code == 1 && why.contains("may be the only copy"), "{why}");
+    assert_keeps_the_only_copy(&group, 0);
 }
 
 #[test]
 fn the_site_of_all_voters_is_lost_and_two_observers_become_the_group() {
+    crate::group::allow_forked_histories();
     let observers = ["members.1.observer=true", "members.2.observer=true"];
     let mut group = Group::start(3, "echo", &[SMALL, CALM, &observers].concat());
     let mut caller = group.client("load");

@@ -103,8 +103,8 @@ fn mistake_on_any_node_restarts_none() {
         refuses(text);
     }
     edit(&group, 0, |_| good.clone());
-    install(&group, 0, "[ $1 = node ] && exit 2"); // as release 0.1.3 answers `--describe`
-    refuses("too old for the cluster's feature level");
+    install(&group, 0, "[ $1 = node ] && exit 2");
+    refuses("it does not describe a node");
     fs::remove_file(program(&group, 0)).unwrap();
     refuses("cannot run it");
     assert_eq!(instances(&mut group), before);

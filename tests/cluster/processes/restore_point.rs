@@ -6,7 +6,9 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
+use super::backup::set_aside;
 use crate::group::{CALM, Group, SMALL, STEADY, err, out};
+use crate::services::forced::wait_until_whole;
 
 fn lines(output: &Output) -> Vec<Value> {
     assert!(output.status.success(), "{}{}", out(output), err(output));
@@ -15,6 +17,7 @@ fn lines(output: &Output) -> Vec<Value> {
 
 #[test]
 fn restored_node_has_the_state_and_the_messages_up_to_the_point_and_cuts_later_subscribers() {
+    crate::group::allow_forked_histories();
     let mut group = Group::found(1, "sequencer", &[SMALL, CALM].concat());
     let listen = format!("output.listen={}", group.free_address());
     let start = |group: &mut Group| {
@@ -48,17 +51,17 @@ fn restored_node_has_the_state_and_the_messages_up_to_the_point_and_cuts_later_s
     fs::rename(group.data(0), old).unwrap();
 
     // Only one of two equal archives is used.
-    let twice = group.run(0, "restore", &["--from", backup, "--archive", old, "--archive", old]);
+    let twice = group.run(0, "recover", &["--from", backup, "--archive", old, "--archive", old]);
     let plan = format!("{}{}", out(&twice), err(&twice));
-    assert!(plan.contains(&format!("{old}, not ")) && plan.contains("stop all nodes"), "{plan}");
+    assert!(plan.contains(&format!("{old}, not ")), "{plan}");
 
     for (count, expected) in points {
         let entry = entries[count - 1].as_str();
         let args = ["--json", "--from", backup, "--archive", old, "--to-entry", entry, "--yes"];
-        let unconfirmed = group.run(0, "restore", &args[..args.len() - 1]);
+        let unconfirmed = group.run(0, "recover", &args[..args.len() - 1]);
         assert_eq!(unconfirmed.status.code(), Some(1), "{}", err(&unconfirmed));
         assert!(out(&unconfirmed).contains("\"done\":false") && !group.data(0).exists());
-        let done = lines(&group.run(0, "restore", &args)).remove(0);
+        let done = lines(&group.run(0, "recover", &args)).remove(0);
         assert_eq!(done["sequence"].to_string(), entry);
         assert_eq!(hash(&group, entry), expected);
 
@@ -99,6 +102,7 @@ fn has_command(directory: &Path, command: &str) -> bool {
 
 #[test]
 fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let data = group.data(0).to_owned();
     let mut caller = group.client("first");
@@ -109,17 +113,16 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
     said(&group, 0, "set", &["start-wait", "7s"], 0);
     caller.close();
     let restore = ["--from", &monday, "--to-entry", &point, "--yes"];
-    assert!(said(&group, 0, "restore", &restore, 3).contains("in use"));
-    assert!(said(&group, 0, "set-aside", &["--yes"], 3).contains("in use"));
+    assert!(said(&group, 0, "recover", &restore, 1).contains("in use"));
     group.stop_all();
     let tuesday = back_up(&group, "tuesday");
 
     fs::write(data.join("thesis.tex"), "").unwrap();
-    assert!(said(&group, 0, "restore", &restore, 2).contains("thesis.tex"));
-    assert!(said(&group, 0, "set-aside", &["--yes"], 2).contains("thesis.tex"));
+    assert!(said(&group, 0, "recover", &restore, 2).contains("thesis.tex"));
+    assert!(said(&group, 0, "rejoin", &["--yes"], 2).contains("thesis.tex"));
     fs::remove_file(data.join("thesis.tex")).unwrap();
-    said(&group, 0, "set-aside", &[], 1);
-    let plan = said(&group, 0, "restore", &restore[..2], 2);
+    said(&group, 0, "rejoin", &["--yes"], 1);
+    let plan = said(&group, 0, "recover", &restore[..2], 1);
     assert!(plan.contains("undoes     setting start-wait to 7s"), "{plan}");
     assert!(has_command(&data, "mistake") && !data.join(".set-aside-1").exists());
 
@@ -130,24 +133,25 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
     group.start_node(0);
     assert_eq!(group.wait_end(0).code(), Some(3));
     assert!(group.told(0).contains("repeat the command"), "{}", group.told(0));
-    said(&group, 0, "restore", &[&restore[..], &["--archive", data.to_str().unwrap()]].concat(), 0);
+    said(&group, 0, "recover", &[&restore[..], &["--archive", data.to_str().unwrap()]].concat(), 0);
     assert!(has_command(&data, "good") && !has_command(&data, "mistake"));
     assert!(has_command(&data.join(".set-aside-1"), "mistake"));
-    let plan = said(&group, 0, "restore", &["--from", &tuesday], 2);
+    let plan = said(&group, 0, "recover", &["--from", &tuesday], 1);
     assert!(plan.contains(&format!("brings back the entries after {point}")), "{plan}");
 
     let mut group = group.start_all();
     let paid = group.client("second").call(b"paid").sequence.to_string();
     group.stop_all();
-    let refusal = said(&group, 0, "restore", &["--from", &tuesday, "--yes"], 1);
+    let refusal = said(&group, 0, "recover", &["--from", &tuesday, "--yes"], 1);
     assert!(refusal.contains(&format!("brings back the entries after {point}")), "{refusal}");
-    said(&group, 0, "restore", &["--from", &monday, "--to-entry", &paid, "--yes"], 0);
+    said(&group, 0, "recover", &["--from", &monday, "--to-entry", &paid, "--yes"], 0);
     assert!(has_command(&data, "paid") && !has_command(&data, "mistake"));
     assert!(has_command(&data.join(".set-aside-2"), "paid"));
 }
 
 #[test]
-fn node_that_is_restored_alone_refuses_to_join_and_a_complete_restore_holds() {
+fn nodes_that_have_the_undone_entries_do_not_bring_them_back() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     group.settle();
     let backup = back_up(&group, "backup");
@@ -155,47 +159,26 @@ fn node_that_is_restored_alone_refuses_to_join_and_a_complete_restore_holds() {
     let point = caller.call(b"good").sequence.to_string();
     caller.call(b"mistake");
     caller.close();
-    let restore = ["--from", &backup, "--to-entry", &point, "--yes"];
     group.settle();
     group.stop_all();
-    said(&group, 0, "restore", &restore, 0);
-    (0..3).for_each(|node| group.start_node(node));
-    group.wait_for_event(0, "Q-1233");
-    assert!(group.events(0).contains(&format!("was restored to entry {point}")));
-    assert_eq!(group.status(0).unwrap()["standing"], "diverged");
-    assert!(!has_command(group.data(0), "mistake"));
-    said(&group, 0, "rejoin", &["--yes"], 0);
-
-    group.settle();
-    group.stop_all();
-    said(&group, 0, "restore", &restore, 0);
-    for node in [1, 2] {
-        said(&group, node, "set-aside", &["--yes"], 0);
-    }
-    let earlier = group.events_with(0, "Q-1233");
-    let mut group = group.start_all();
-    group.client("later").call(b"later");
-    group.settle();
-    group.stop_all();
-    assert_eq!(group.events_with(0, "Q-1233"), earlier);
-    assert!(!group.data(0).join(".restored-point").exists());
-    assert!(!has_command(group.data(0), "mistake"));
-
-    // Only the data that has been set aside knows the cluster's second generation.
-    said(&group, 0, "set-aside", &["--yes"], 0);
-    said(&group, 0, "restore", &restore, 0);
+    said(&group, 0, "recover", &["--from", &backup, "--to-entry", &point, "--yes"], 0);
     let record = group.data(0).join(".restored-point");
-    let line = fs::read_to_string(&record).unwrap();
-    said(&group, 0, "set-aside", &["--yes"], 0);
-    assert!(!record.exists(), "the restore is withdrawn");
-    said(&group, 0, "restore", &restore, 0);
-    assert_eq!(fs::read_to_string(&record).unwrap(), line);
-    (0..3).for_each(|node| group.start_node(node));
-    group.wait_for_event(0, "Q-1233");
+    assert!(fs::read_to_string(&record).unwrap().starts_with(&format!("{point} ")));
+
+    group.start_node(0);
+    group.client("later").call(b"later");
+    (1..3).for_each(|node| group.start_node(node));
+    wait_until_whole(&mut group);
+    group.stop_all();
+    assert!(!record.exists() && group.events_with(0, "Q-1233") == 0);
+    for data in (0..3).map(|node| group.data(node)) {
+        assert!(has_command(data, "good") && !has_command(data, "mistake"));
+    }
 }
 
 #[test]
 fn nodes_follow_again_after_a_point_that_splits_a_frame() {
+    crate::group::allow_forked_histories();
     let mut group = Group::found_with(2, "echo", SMALL, |init, _| {
         init.args(["--nodes", "2", "--observers", "1"]);
         Vec::new()
@@ -212,11 +195,6 @@ fn nodes_follow_again_after_a_point_that_splits_a_frame() {
     caller.close();
     group.settle();
     group.stop_all();
-    let plan = |node, point: u64| {
-        said(&group, node, "restore", &["--from", &backup, "--to-entry", &point.to_string()], 1)
-    };
-    assert!(!plan(0, whole.0).contains("cannot"));
-    assert!(plan(1, whole.0).contains("cannot start the cluster"));
 
     let point = (whole.0 + 2).to_string();
     said(&group, 0, "recover", &["--from", &backup, "--to-entry", &point, "--yes"], 0);
@@ -224,14 +202,7 @@ fn nodes_follow_again_after_a_point_that_splits_a_frame() {
     group.client("later").call(b"later");
     group.settle();
     group.stop(1);
-    said(
-        &group,
-        1,
-        "restore",
-        &["--from", &backup, "--to-entry", &(whole.0 + 1).to_string(), "--yes"],
-        0,
-    );
-    said(&group, 1, "rejoin", &["--yes"], 0);
+    said(&group, 1, "rejoin", &["--from", &backup, "--yes"], 0);
     group.start_node(1);
     group.settle();
 }
@@ -240,7 +211,7 @@ fn nodes_follow_again_after_a_point_that_splits_a_frame() {
 fn node_whose_data_was_set_aside_creates_no_empty_cluster() {
     let mut group = Group::start(1, "echo", &[SMALL, STEADY].concat());
     group.stop_all();
-    said(&group, 0, "set-aside", &["--yes"], 0);
+    set_aside(&group, 0);
     group.start_node(0);
     group.wait_for_event(0, "Q-1112");
     assert_eq!(group.status(0).unwrap()["standing"], "stateless");
@@ -248,6 +219,7 @@ fn node_whose_data_was_set_aside_creates_no_empty_cluster() {
 
 #[test]
 fn restored_cluster_starts_with_the_members_that_exist_now() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     group.lead(0);
     let mut caller = group.client("first");
@@ -262,15 +234,15 @@ fn restored_cluster_starts_with_the_members_that_exist_now() {
     group.kill(1);
     group.stop(0);
 
-    let plan = said(&group, 0, "restore", &["--from", &backup, "--yes"], 0);
+    let plan = said(&group, 0, "recover", &["--from", &backup, "--yes"], 0);
     assert!(plan.contains("member list (voters 0, 1)") && !plan.contains("warning"), "{plan}");
 
-    said(&group, 1, "set-aside", &["--yes"], 0);
+    group.start_node(0);
+    group.client("third").call(b"later");
+    said(&group, 1, "rejoin", &["--from", &backup, "--yes"], 0);
     // Node 1 has crashed, so its newest entries may be only in memory.
     assert!(group.data(1).join(".set-aside-1/.hot-tier/0000000000000000.qlog").exists());
-    group.start_node(0);
     group.start_node(1);
-    group.client("third").call(b"later");
     group.settle();
     group.stop_all();
     assert!(has_command(group.data(1), "good") && !has_command(group.data(1), "mistake"));
@@ -278,6 +250,7 @@ fn restored_cluster_starts_with_the_members_that_exist_now() {
 
 #[test]
 fn restored_cluster_starts_from_a_member_that_the_founder_s_file_lacks() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let (address, folder) = (group.free_address(), group.path().join("group"));
     said(&group, 0, "member", &["add", "--data", &address, "--dir", folder.to_str().unwrap()], 0);
@@ -292,13 +265,13 @@ fn restored_cluster_starts_from_a_member_that_the_founder_s_file_lacks() {
     caller.close();
     group.stop_all();
 
-    let plan = said(&group, 1, "restore", &["--from", &backup, "--yes"], 0);
-    said(&group, 0, "set-aside", &["--yes"], 0);
+    let plan = said(&group, 1, "recover", &["--from", &backup, "--yes"], 0);
+    set_aside(&group, 0);
     // The newest folder then has no member list.
     group.start_node(0);
     group.wait_until("it runs", |_| true);
     group.stop(0);
-    said(&group, 0, "set-aside", &["--yes"], 0);
+    set_aside(&group, 0);
     let mut group = group.start_all();
     assert!(!plan.contains("warning"), "{plan}");
     group.settle();
@@ -308,17 +281,20 @@ fn restored_cluster_starts_from_a_member_that_the_founder_s_file_lacks() {
 
 #[test]
 fn every_data_directory_is_free_after_a_stop_of_the_cluster() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
     group.lead(0);
     group.settle();
     said(&group, 0, "stop", &["--cluster"], 0);
     for node in [1, 0] {
-        said(&group, node, "set-aside", &["--yes"], 0);
+        // A directory that is in use would end the command with 3.
+        said(&group, node, "rejoin", &["--yes"], 1);
     }
 }
 
 #[test]
 fn recovery_keeps_a_later_revocation_on_request() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let folder = group.path().display().to_string();
     said(&group, 0, "identity", &["issue", "alice", "mallory", "--dir", &folder], 0);

@@ -289,6 +289,7 @@ fn a_blank_node_joins_with_nothing_but_its_configuration_though_the_logs_beginni
 
 #[test]
 fn a_damaged_snapshot_is_not_taken_from_another_node() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let set = settings(&["retention.member_bytes=524288"]);
     let mut group = Group::start(3, "echo", &set);
     let mut caller = group.client("one");
@@ -486,6 +487,7 @@ fn covered(mut group: Group, caller: &Caller) {
 
 #[test]
 fn a_damaged_file_that_all_others_have_let_go_is_covered_while_the_node_runs() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (group, caller) = hoarded();
     flip(&group, 2);
     group.wait("it is covered", || group.events_with(2, "Q-1176") == 1);
@@ -494,6 +496,7 @@ fn a_damaged_file_that_all_others_have_let_go_is_covered_while_the_node_runs() {
 
 #[test]
 fn a_node_that_starts_with_a_damaged_file_that_all_others_have_let_go_is_covered_first() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = hoarded();
     group.stop(2);
     flip(&group, 2);

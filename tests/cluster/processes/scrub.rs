@@ -83,6 +83,7 @@ fn finish(mut group: Group, mut first: Caller) {
 
 #[test]
 fn a_flipped_byte_is_found_and_had_back_while_the_node_runs() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (group, caller) = grown(3, &eager());
     let sealed = [("follower", 60_000), ("leader", PAGE + 8), ("follower", 20)];
     let sealed = sealed.map(|(who, part)| (who, part, false));
@@ -114,6 +115,7 @@ fn a_flipped_byte_is_found_and_had_back_while_the_node_runs() {
 
 #[test]
 fn a_segment_file_that_is_gone_is_had_back_whole() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     let file = segment(&group, node, 1);
@@ -127,6 +129,7 @@ fn a_segment_file_that_is_gone_is_had_back_whole() {
 /// Nothing is scrubbed here: it is the node that catches up for which the file cannot be read, and that is said and mended.
 #[test]
 fn what_cannot_be_read_for_a_node_that_catches_up_is_named_and_repaired() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let set = [SMALL, &["scrub.interval_s=0"]].concat();
     let (mut group, caller) = grown(3, &set);
     let leader = role(&group, "leader");
@@ -147,6 +150,7 @@ fn what_cannot_be_read_for_a_node_that_catches_up_is_named_and_repaired() {
 /// Nobody else is there: it is named, with what is missing, and the node goes on with what it has.
 #[test]
 fn a_group_of_one_names_what_it_cannot_have_back() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (group, caller) = grown(1, &eager());
     flip(&segment(&group, 0, 1), 60_000);
     wait_for(&group, 0, "named", || group.events_with(0, "Q-1172") >= 1);
@@ -159,6 +163,7 @@ fn a_group_of_one_names_what_it_cannot_have_back() {
 
 #[test]
 fn a_snapshot_that_rots_is_kept_aside_and_another_one_is_taken() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (group, caller) = grown(3, &eager());
     assert!(group.run(1, "snapshot", &["--json"]).status.success());
     let folder = group.data(1).join("snapshots");
@@ -175,6 +180,7 @@ fn a_snapshot_that_rots_is_kept_aside_and_another_one_is_taken() {
 /// starts, and neither cuts nor forgets anything.
 #[test]
 fn a_node_that_starts_with_damage_is_repaired_by_the_others_first() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     for with_memory in [true, false] {
@@ -200,6 +206,7 @@ fn a_node_that_starts_with_damage_is_repaired_by_the_others_first() {
 /// The scrub would wait for a day, if the start had read everything.
 #[test]
 fn rot_in_what_a_start_passes_over_is_found_right_behind_it() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, mut caller) = grown(3, SMALL);
     group.load(&mut caller, 800, 1500);
     group.settle();
@@ -219,6 +226,7 @@ fn rot_in_what_a_start_passes_over_is_found_right_behind_it() {
 /// A missing file, and one of which only the first half is there.
 #[test]
 fn a_node_that_starts_without_one_of_its_files_gets_it_back_first() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     group.kill(node);
@@ -235,6 +243,7 @@ fn a_node_that_starts_without_one_of_its_files_gets_it_back_first() {
 /// Two files that adjoin: neither says what the other must begin or end with. While the node runs, and before it starts.
 #[test]
 fn files_that_adjoin_are_had_back_together() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     let files = [1, 2].map(|number| segment(&group, node, number));
@@ -259,6 +268,7 @@ fn files_that_adjoin_are_had_back_together() {
 
 #[test]
 fn a_node_that_nobody_can_help_refuses_by_name_and_changes_nothing() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, _caller) = grown(1, &eager());
     group.stop(0);
     let file = segment(&group, 0, 0); // far below what memory may still hold, from which a start repairs
@@ -278,6 +288,7 @@ fn a_node_that_nobody_can_help_refuses_by_name_and_changes_nothing() {
 
 #[test]
 fn setting_scrub_interval_s() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     // 0: nothing is read by itself.
     let set = [SMALL, &["scrub.interval_s=0"]].concat();
     let (mut group, _) = grown(1, &set);

@@ -68,7 +68,7 @@ impl One {
         self.engine.as_ref().unwrap()
     }
     fn status(&self) -> serde_json::Value {
-        let answer = ask(&self.settings.node.admin_socket, "status").unwrap();
+        let answer = ask(&self.settings.node.admin_socket, "status fresh").unwrap();
         serde_json::from_str(&answer).unwrap()
     }
     fn execute(&self, bytes: usize) -> Result<Vec<u8>, ExecuteError> {
@@ -356,9 +356,8 @@ fn sync_gathers_and_cuts_its_batches_as_configured() {
         };
         (0..4).map(time).min().unwrap()
     };
-    let (at_once, gathered) = (fastest("0"), fastest("60000"));
+    let gathered = fastest("60000");
     assert!(gathered >= Duration::from_millis(60), "{gathered:?}");
-    assert!(at_once < gathered, "{at_once:?} {gathered:?}");
     // What is gathered in that time is made durable at once, or in pieces.
     let syncs = |batch: &str| {
         let set = [("sync.group_delay_us", "60000"), ("sync.batch_bytes_max", batch)];

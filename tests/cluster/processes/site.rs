@@ -129,7 +129,7 @@ impl Site {
         let mut site = Self { group, wires, doors, secret, trust, edge: None, more, visit };
         let lead = site.leader();
         let mut cert = quorate();
-        cert.args(["cert", "site", "london", "--config"]).arg(&site.group.nodes[lead].file);
+        cert.args(["cert", "location", "london", "--config"]).arg(&site.group.nodes[lead].file);
         let made = cert.arg("--to").arg(&keys).output().unwrap();
         assert!(made.status.success(), "{}", err(&made));
         site.done(lead, &["edit", "london", "--timeout", timeout]);
@@ -180,6 +180,8 @@ impl Site {
     }
 
     pub(crate) fn edge_command(&self, secret: &Path, location: &str) -> Command {
+        // The cluster can take over from any edge that is slow to answer.
+        crate::group::allow_errors!(LOCATION_CONFLICT);
         let mut command = self.at_edge();
         let own = self.group.path().join(format!("edge-{location}"));
         command.args(["edge", location, "--with-parent", &std::process::id().to_string()]);

@@ -51,6 +51,8 @@ fn both_vote(group: &mut Group) {
 
 #[test]
 fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(SOLO_REFUSED);
     let mut group = start();
     let told = out(&group.run(0, "members", &[]));
     assert!(!told.contains("may continue alone"), "g19: nobody may by itself: {told}");

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::group::{CALM, Group, SMALL, err, out};
-use quorate::control::lane::wire::{CatchUpError, decode};
-use quorate::control::lane::wire::{CatchUpHeader, CatchUpNodes, LANE_VERSION, ReadingEnd};
+use quorate::control::catch_up::wire::{CatchUpError, decode};
+use quorate::control::catch_up::wire::{CatchUpHeader, CatchUpNodes, LANE_VERSION, ReadingEnd};
 use quorate::control::message::{CONTROL_VERSION, ControlDatagram, ControlError, Envelope};
 use quorate::frame::crc::crc32c;
 use quorate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor, check_frame};
@@ -53,6 +53,7 @@ fn reversion(bytes: &mut [u8], version: &[u8], at: usize, block: usize, crc_at: 
 
 #[test]
 fn a_node_refuses_each_file_of_another_version_by_name_and_changes_nothing() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("one");
     group.load(&mut caller, 200, 1000);
@@ -131,7 +132,7 @@ fn a_backup_of_another_version_is_refused_by_the_tool_and_by_restore() {
         let verified = verify.arg("verify").arg(&to).output().unwrap();
         assert_eq!(verified.status.code(), Some(3), "{}", out(&verified));
         assert!(err(&verified).contains(&expected), "{}", err(&verified));
-        let restored = fresh.run(0, "restore", &["--from", to.to_str().unwrap()]);
+        let restored = fresh.run(0, "recover", &["--yes", "--from", to.to_str().unwrap()]);
         assert_eq!(restored.status.code(), Some(3));
         assert!(err(&restored).contains(&expected), "{}", err(&restored));
         assert!(!fresh.data(0).join("node.state").exists());

@@ -39,6 +39,7 @@ fn go_on_alone(group: &mut Group, node: usize) {
 
 #[test]
 fn orders_wait_for_a_quorum_and_hold_once_a_person_has_brought_one_back() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -73,6 +74,7 @@ fn orders_wait_for_a_quorum_and_hold_once_a_person_has_brought_one_back() {
 
 #[test]
 fn a_diverged_node_with_the_lower_sequence_is_not_overwritten_silently() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -126,6 +128,8 @@ fn recover_cut_short(group: &Group, node: usize) {
 
 #[test]
 fn a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(RECOVERY_INTERRUPTED);
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -163,6 +167,13 @@ fn a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps() {
 /// in a mode of its own for that.
 #[test]
 fn an_operator_repairs_a_node_that_does_not_start() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(
+        CORRUPTION_FOUND,
+        DATA_ROLLED_BACK,
+        REPAIR_FAILED,
+        SYNCED_ENTRIES_LOST
+    );
     let mut group = Group::start(1, "echo", SMALL);
     let mut caller = group.client("load");
     caller.load(100, 64);

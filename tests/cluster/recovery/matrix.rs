@@ -156,6 +156,8 @@ fn number(variable: &str, default: u64) -> u64 {
 
 #[test]
 fn acknowledged_commands_survive_combined_faults() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(CORRUPTION_FOUND, DATA_ROLLED_BACK, REPAIR_FAILED);
     let seed = number("QUORATE_RECOVERY_SEED", 1);
     let mut random = Prng::new(seed);
     let mut cases = Case::all();

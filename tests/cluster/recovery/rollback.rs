@@ -40,6 +40,8 @@ fn assert_waits_for_node_2(mut group: Group, callers: &[&Caller]) {
 
 #[test]
 fn emptied_newest_segment_loses_no_acknowledged_command() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(CORRUPTION_FOUND, DATA_ROLLED_BACK, REPAIR_FAILED);
     let (mut group, first) = grown(3, ON_DISK);
     let second = acknowledged_without_node_1(&mut group);
     truncate(segments(&group, 0).last().unwrap(), 0);
@@ -48,6 +50,8 @@ fn emptied_newest_segment_loses_no_acknowledged_command() {
 
 #[test]
 fn old_copy_of_the_data_directory_loses_no_acknowledged_command() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(DATA_ROLLED_BACK);
     let (mut group, first) = grown(3, ON_DISK);
     if fs::metadata(group.data(0)).unwrap().created().is_err() {
         return eprintln!("skipped: this file system reports no creation times");

@@ -27,13 +27,20 @@ fn assert_refuses_to_start(group: &mut Group) {
 }
 
 fn accept(group: &Group) {
-    let accepted = group.run(0, "recover", &["--accept-loss", "--yes"]);
+    let accepted = group.run(0, "recover", &["--yes"]);
     assert!(accepted.status.success(), "{}", err(&accepted));
     assert_eq!(group.events_with(0, "Q-1232"), 1);
 }
 
 #[test]
 fn single_node_serves_only_after_the_loss_is_accepted() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(
+        CORRUPTION_FOUND,
+        DATA_ROLLED_BACK,
+        REPAIR_FAILED,
+        SYNCED_ENTRIES_LOST
+    );
     let (mut group, _) = grown(1, &[]);
     lose_newest_segment(&mut group);
     // Neither a plan nor a repair lifts the refusal.
@@ -44,13 +51,20 @@ fn single_node_serves_only_after_the_loss_is_accepted() {
     assert!(err(&repair).contains("`quorate recover`"), "{}", err(&repair));
     assert_refuses_to_start(&mut group);
     accept(&group);
-    assert_eq!(group.run(0, "recover", &["--accept-loss", "--yes"]).status.code(), Some(1));
+    assert_eq!(group.run(0, "recover", &["--yes"]).status.code(), Some(1));
     group.start_node(0);
     assert_nothing_lost(group, &[]);
 }
 
 #[test]
 fn designated_primary_that_continued_alone_refuses_to_start() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(
+        CORRUPTION_FOUND,
+        DATA_ROLLED_BACK,
+        REPAIR_FAILED,
+        SYNCED_ENTRIES_LOST
+    );
     // With one more command, the entries that made it the only voter are lost too.
     for commands in [1, 100] {
         let (mut group, _) = grown(2, &[]);
@@ -67,6 +81,13 @@ fn designated_primary_that_continued_alone_refuses_to_start() {
 
 #[test]
 fn sole_voter_takes_the_lost_entries_from_an_observer() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(
+        CORRUPTION_FOUND,
+        DATA_ROLLED_BACK,
+        REPAIR_FAILED,
+        SYNCED_ENTRIES_LOST
+    );
     let (mut group, caller) = grown(2, &["members.1.observer=true"]);
     lose_newest_segment(&mut group);
     accept(&group);
@@ -82,6 +103,8 @@ fn sole_voter_takes_the_lost_entries_from_an_observer() {
 
 #[test]
 fn damage_before_a_snapshot_in_its_own_segment_costs_no_command() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED, SYNCED_ENTRIES_LOST);
     let replay = |group: &Group, args: &[&str]| {
         let replayed = group.run(0, "replay", &[&["--json"], args].concat());
         assert!(replayed.status.success(), "{}", err(&replayed));
@@ -113,6 +136,13 @@ fn damage_before_a_snapshot_in_its_own_segment_costs_no_command() {
 
 #[test]
 fn engine_opens_only_after_the_loss_is_accepted() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(
+        CORRUPTION_FOUND,
+        DATA_ROLLED_BACK,
+        REPAIR_FAILED,
+        SYNCED_ENTRIES_LOST
+    );
     let folder = Folder::new();
     let builder = Engine::builder(folder.path()).set("threads.idle", "park");
     let engine = builder.clone().open(Echo::new()).unwrap();

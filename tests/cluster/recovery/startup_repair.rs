@@ -9,6 +9,7 @@ use crate::recovery::faults::{
 
 #[test]
 fn damage_is_repaired_after_a_power_loss_before_any_election() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(3, &[]);
     for node in 0..3 {
         group.kill(node);
@@ -22,6 +23,7 @@ fn damage_is_repaired_after_a_power_loss_before_any_election() {
 
 #[test]
 fn nodes_that_all_start_damaged_repair_each_other() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(2, &[]);
     for node in 0..2 {
         group.stop(node);
@@ -35,6 +37,7 @@ fn nodes_that_all_start_damaged_repair_each_other() {
 
 #[test]
 fn removed_first_segment_is_repaired() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(2, &[]);
     group.stop(1);
     reboot(&group, 1);
@@ -46,6 +49,7 @@ fn removed_first_segment_is_repaired() {
 
 #[test]
 fn damage_is_repaired_from_members_that_the_configuration_does_not_list() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(3, &[]);
     lead(&mut group, 0);
     for replaced in [1, 2] {
@@ -66,6 +70,7 @@ fn damage_is_repaired_from_members_that_the_configuration_does_not_list() {
 
 #[test]
 fn emptied_founder_rejoins_while_an_added_node_leads() {
+    crate::group::allow_forked_histories();
     let (mut group, caller) = grown(3, &[]);
     let added = add_voter(&mut group);
     lead(&mut group, added);
@@ -80,6 +85,7 @@ fn emptied_founder_rejoins_while_an_added_node_leads() {
 
 #[test]
 fn flipped_bit_in_magic_or_version_is_repaired_without_a_peer() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, caller) = grown(1, &[]);
     group.stop(0);
     reboot(&group, 0);
@@ -92,6 +98,7 @@ fn flipped_bit_in_magic_or_version_is_repaired_without_a_peer() {
 
 #[test]
 fn more_damage_than_one_recovery_lists_is_repaired_in_one_start() {
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let (mut group, first) = grown(2, &[]);
     let second = write(&mut group, 400);
     group.settle();

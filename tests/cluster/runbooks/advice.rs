@@ -10,10 +10,12 @@ const HELPERS: &str = r#"
 
 #[test]
 fn advice_of_a_refused_start_brings_the_node_back_with_every_command() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(DISK_FAILED, NODE_STOPPED);
     let script = r#"
         down; touch node-2/needs-newer-quorate-feature-level-99
         advises 'keep the file, and use the newer release'
-        refuses 'with that release' quorate set-aside --config node-2.toml --yes
+        refuses 'with that release' quorate rejoin --config node-2.toml --yes
         mv node-2/needs-newer-quorate-feature-level-99 node-2/notes.txt
         advises 'move it out of the data directory'; mv node-2/notes.txt .; back
 
@@ -48,6 +50,8 @@ fn revocation_on_a_stopped_node_fails_until_its_advice_is_followed() {
 
 #[test]
 fn advice_about_damaged_files_brings_the_node_back_with_every_command() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(CORRUPTION_FOUND, DATA_ROLLED_BACK, REPAIR_FAILED);
     let script = r#"
         empty() { find "$1" -mindepth 1 -delete; }
         rejoin() { quorate rejoin --config node-2.toml --yes; }
@@ -60,7 +64,7 @@ fn advice_about_damaged_files_brings_the_node_back_with_every_command() {
 
         quorate backup --config node-2.toml --to backup
         own=(--set "node.data_dir=$PWD/restored")
-        restore() { quorate restore --config node-2.toml --from backup --yes "${own[@]}"; }
+        restore() { quorate rejoin --config node-2.toml --from backup --yes "${own[@]}"; }
         restore; rm restored/*[1-9]*.qlog
         advises 'Empty the data directory, and restore' "${own[@]}"; empty restored; restore
         quorate-log verify restored; (($(quorate-log dump restored --kind command | wc -l) > 300))
@@ -124,6 +128,7 @@ fn keys_and_certificates_work_on_every_node_or_on_none() {
 
 #[test]
 fn commands_that_need_a_leader_work_once_always_slave_is_removed() {
+    crate::group::allow_forked_histories();
     let script = r#"
         export QUORATE_CONFIG=node-2.toml; mode=DELTACONTROL_ALWAYS_SLAVE=YES
         again() { quorate stop; env "$@" quorate node & eventually quorate status; }

@@ -103,6 +103,7 @@ fn dead_member_is_replaced() {
 
 #[test]
 fn backup_restores_a_node_and_then_a_whole_cluster() {
+    crate::group::allow_forked_histories();
     let runbook = Runbook::start(3, &["group.sessions_max=77"]);
     let address = runbook.group.free_address();
     let port = address.rsplit(':').next().unwrap();
@@ -174,8 +175,9 @@ fn bad_command_is_undone() {
 
 #[test]
 fn survivor_continues_and_the_others_return() {
+    crate::group::allow_forked_histories();
     Runbook::start(3, &[])
-        .shell("unload; quorate stop --group --config node-0.toml; wait")
+        .shell("unload; quorate stop --cluster --config node-0.toml; wait")
         .shell("start 2; load; eventually quorate members --config node-2.toml")
         .follow(RECOVER, "Force a new cluster")
         .replace("quorate recover", "quorate recover --yes")
@@ -195,6 +197,7 @@ fn two_histories() -> Runbook {
 
 #[test]
 fn diverged_node_adopts_the_history_of_the_cluster() {
+    crate::group::allow_forked_histories();
     two_histories()
         .follow(RECOVER, "Rejoin a node")
         .replace("quorate rejoin", "quorate rejoin --yes")
@@ -205,6 +208,7 @@ fn diverged_node_adopts_the_history_of_the_cluster() {
 
 #[test]
 fn cluster_adopts_the_history_of_a_diverged_node() {
+    crate::group::allow_forked_histories();
     two_histories()
         .follow(RECOVER, "Keep the node's history")
         .replace("quorate recover", "quorate recover --yes")

@@ -6,6 +6,7 @@ const PAGE: &str = "how-to/run-a-standby-site.md";
 
 #[test]
 fn switch_take_over_and_fail_back() {
+    crate::group::allow_forked_histories();
     let site = |node| format!("members.{node}.site={}", if node < 3 { "london" } else { "paris" });
     let sites = [0, 1, 2, 3, 4, 5].map(site);
     Runbook::start(6, &sites.each_ref().map(String::as_str))

@@ -48,11 +48,11 @@ fn client_that_signs_with_a_removed_key_learns_the_cause() {
             init.args(["--nodes", "1"]).args(flags);
             Vec::new()
         });
-        ok(&group.run(0, "key add", &["--client"]));
+        ok(&group.run(0, "key add", &["--client-key"]));
         // It has the new key too, so it can read the node's answers.
         let keys = fs::read_to_string(group.nodes[0].settings.keys.file.as_ref().unwrap()).unwrap();
-        ok(&group.run(0, "key use", &["2", "--client"]));
-        ok(&group.run(0, "key remove", &["1", "--client"]));
+        ok(&group.run(0, "key use", &["2", "--client-key"]));
+        ok(&group.run(0, "key remove", &["1", "--client-key"]));
         let group = group.start_all();
         let host = client_host(&group, &keys);
         for line in ["send --timeout 2", "query"] {

@@ -102,6 +102,7 @@ fn log_in(browser: &Browser, secret: &str, name: &str) {
 
 #[test]
 fn operator_runs_a_group_from_the_browser_and_a_viewer_cannot() {
+    crate::group::allow_forked_histories();
     let mut served = Served::start(3, &[]);
     let Some(browser) = Browser::start(served.group.free_address()) else { return };
     let (viewer, operator) = (served.operator("vera", "view"), served.operator("otto", "unsafe"));

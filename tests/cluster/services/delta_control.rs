@@ -59,6 +59,7 @@ fn failover_csv_founds_a_group_and_a_later_edit_is_reported() {
 
 #[test]
 fn always_slave_processes_never_lead_and_no_quorum_needs_them() {
+    crate::group::allow_forked_histories();
     let priorities = ["members.2.priority=highest", "members.3.priority=high"];
     let mut group = Group::found(4, "echo", &[SMALL, STEADY, &priorities].concat());
     (0..2).for_each(|node| group.start_node(node));
@@ -102,6 +103,7 @@ fn always_slave_processes_never_lead_and_no_quorum_needs_them() {
 /// The followers stop first and the leader continues. The followers then restart without it.
 #[test]
 fn a_late_leader_overwrites_a_running_group_once() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", SMALL);
     commit(&group, 5);
     group.settle();
@@ -146,6 +148,7 @@ fn a_late_leader_overwrites_a_running_group_once() {
 
 #[test]
 fn a_node_that_refuses_to_join_overwrites_unless_it_is_always_slave_or_has_done_so() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", SMALL);
     group.settle();
     group.stop(2);
@@ -185,6 +188,7 @@ fn a_node_that_refuses_to_join_overwrites_unless_it_is_always_slave_or_has_done_
 /// The files name voters 0 and 1, and the log 0, 2 and 3.
 #[test]
 fn former_voters_come_from_the_log() {
+    crate::group::allow_forked_histories();
     let observers = ["members.2.observer=true", "members.3.observer=true"];
     let mut group = Group::start(4, "echo", &[SMALL, &observers].concat());
     group.settle();

@@ -107,6 +107,8 @@ fn backed_up(drill: &Drill, set: &[&str]) -> Group {
 
 #[test]
 fn take_over_in_a_copy_of_a_standby_node_leaves_the_cluster_serving() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(DATA_ROLLED_BACK);
     let sites = ["members.0.site=a", "members.1.site=b", "members.2.site=b", "threads.idle=park"];
     let mut group = Group::found(3, "echo", &[SMALL, STEADY, &sites].concat()).start_all();
     wait("site b is active", || group.run(0, "site", &["switch", "b"]).status.success());
@@ -276,6 +278,7 @@ fn drill_starts_from_a_backup_that_does_not_record_the_window() {
 
 #[test]
 fn event_handler_does_not_run_in_a_drill() {
+    crate::group::allow_errors!(CALLS_HELD);
     let credit = Example("credit");
     let mut group = credit.start(1, SMALL);
     // Without a bank the handler fails, so the event is still queued in the copy.
@@ -301,6 +304,7 @@ fn event_handler_does_not_run_in_a_drill() {
 
 #[test]
 fn operator_answers_a_call_in_a_drill() {
+    crate::group::allow_errors!(CALLS_HELD);
     let payouts = Example("payouts");
     let mut group = payouts.start(1, SMALL);
     group.stop(0);

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate::client::Credential;
-use quorate::{ConnectOptions, UdpClient};
+use quorate::client::raw::{ConnectOptions, UdpClient};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::group::{Caller, Group, PATIENCE, STEADY, err, numbered, out, quorate};
@@ -150,7 +150,6 @@ fn capture_holds_no_plaintext_unless_encryption_is_off() {
 #[test]
 fn running_group_switches_and_rotates_keys_without_losing_a_command() {
     let mut group = found(3, &[]).start_all();
-    (0..3).for_each(|node| group.wait_for_event(node, "Q-1315")); // encryption needs the feature level
     let term = group.settle()[0]["term"].clone();
     let plain_keys = client_keys(&group, false);
     let mut caller = Caller::with(options(&group, &plain_keys));

@@ -9,12 +9,13 @@ use std::process::Output;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate::client::raw::{ConnectOptions, UdpClient};
 use quorate::client::{ClientState, CloseCause, ConnectError, Credential, SessionTicket};
 use quorate::log::{LogReader, ReadOptions};
 use quorate::runtime::state_limits;
 use quorate::session::State;
 use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
-use quorate::{Client, CloseReason, ConnectOptions, Context, Rejection, Reply, Service, UdpClient};
+use quorate::{Client, CloseReason, Context, Rejection, Reply, Service};
 use serde_json::Value;
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -261,7 +262,7 @@ fn credentials_survive_snapshots_and_key_rotation_and_are_not_stored() {
         assert_eq!(contains(&bytes, secret), None);
     }
 
-    for kind in [&[][..], &["--client"]] {
+    for kind in [&[][..], &["--client-key"]] {
         for step in [&["add"][..], &["use", "2"], &["remove", "1"]] {
             key(&group, &[step, kind].concat());
         }

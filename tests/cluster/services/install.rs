@@ -528,6 +528,8 @@ fn build_with_other_results_is_not_installed_even_just_after_a_snapshot() {
 
 #[test]
 fn build_is_not_checked_against_entries_before_the_snapshot_that_rejoin_has_copied() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(NODE_STOPPED, REPLAY_MISMATCH, STATE_DISPUTED, STATE_HASH_MISMATCH);
     let mut group = Group::found(3, "echo", &[SMALL, CALM].concat());
     let engines = [0, 1].map(|node| {
         let layers = ConfigBuilder::new().file(&group.nodes[node].file);
@@ -565,17 +567,6 @@ fn replay_runs_as_the_owner_of_the_data() {
     succeeds(&run(&["chmod", "0"], &data));
     let warning = err(&site.install(&[&file]));
     assert!(warning.contains("unchecked") && warning.contains("Permission denied"), "{warning}");
-}
-
-#[test]
-fn upgrade_keeps_the_program_of_a_release_that_keeps_no_builds() {
-    let site = Site::installed(&[]);
-    fs::remove_file(site.path(DROP_IN).with_file_name("11-builds.conf")).unwrap();
-    for replaced in ["the old release", "a staged build"] {
-        fs::write(site.path("usr/local/bin/quorate"), replaced).unwrap();
-        succeeds(&site.install(&[]));
-        assert_eq!(site.text("usr/local/bin/quorate.before-0.1.5"), "the old release");
-    }
 }
 
 #[test]

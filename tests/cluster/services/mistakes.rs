@@ -175,6 +175,7 @@ fn total_on(client: &Client<Careless>, node: u16) -> String {
 
 #[test]
 fn panicking_queries_fail_alone_and_are_reported() {
+    crate::group::allow_errors!(QUERY_PANICKED);
     let (group, _nodes, client) = start(&[0]);
     let leader = client.try_query(&Query::Panic).wait().unwrap_err();
     let local = client.query_local(&Query::Panic, ReadConsistency::default()).wait().unwrap_err();
@@ -252,6 +253,7 @@ fn auction_cancels_fifty_thousand_timers_after_a_snapshot() {
 
 #[test]
 fn timer_that_keeps_failing_is_reported_with_its_cause() {
+    crate::group::allow_errors!(TIMER_FAILING);
     let (group, _nodes, client) = start(&[0]);
     client.execute(&Command::Schedule { timers: 1, due: Timestamp(1) }).wait().unwrap();
     wait_for_event(&group, 0, "timer 0 was rejected with code 65287: the event is too long");
@@ -260,6 +262,7 @@ fn timer_that_keeps_failing_is_reported_with_its_cause() {
 
 #[test]
 fn event_that_a_hook_loses_is_reported_with_its_cause() {
+    crate::group::allow_errors!(HOOK_FAILED);
     let (group, _nodes, client) = start(&[0]);
     client.execute(&Command::Add(LONG_FAREWELL)).wait().unwrap();
     drop(client);
@@ -268,6 +271,13 @@ fn event_that_a_hook_loses_is_reported_with_its_cause() {
 
 #[test]
 fn idle_nodes_that_diverge_stay_halted_until_their_state_is_rebuilt() {
+    crate::group::allow_errors!(
+        NODE_STOPPED,
+        NO_MAJORITY_STATE,
+        REPLAY_MISMATCH,
+        STATE_DISPUTED,
+        STATE_HASH_MISMATCH
+    );
     let (group, mut nodes, client) = start(&[1, 2, 3]);
     total_on(&client, 2);
     nodes.pop();
@@ -297,6 +307,7 @@ fn idle_nodes_that_diverge_stay_halted_until_their_state_is_rebuilt() {
 
 #[test]
 fn divergence_is_noticed_in_a_trickle_of_commands() {
+    crate::group::allow_errors!(NODE_STOPPED, STATE_DISPUTED, STATE_HASH_MISMATCH);
     let (group, _nodes, client) = start(&[1, 1, 2]);
     client.execute(&Command::Clock).wait().unwrap();
     wait("the mismatch", || {
@@ -307,6 +318,7 @@ fn divergence_is_noticed_in_a_trickle_of_commands() {
 
 #[test]
 fn node_that_cannot_recompute_an_old_entry_rejoins_with_the_leaders_snapshot() {
+    crate::group::allow_errors!(NODE_STOPPED, REPLAY_MISMATCH, STATE_DISPUTED, STATE_HASH_MISMATCH);
     let (group, mut nodes, client) = start(&[1, 1, 2]);
     total_on(&client, 2);
     nodes.pop();
@@ -324,8 +336,9 @@ fn node_that_cannot_recompute_an_old_entry_rejoins_with_the_leaders_snapshot() {
         group.events(2).contains("Q-1105")
     });
     assert_eq!(halting.wait(), Ended::Halted);
-    // `rejoin` needs the service's own program, and leaves the same note.
-    succeed(&group, 2, "set-aside", &["--yes"]);
+    // Only the service's own program can open the data. Without this file, `rejoin` does not try to.
+    std::fs::remove_file(group.data(2).join("node.state")).unwrap();
+    succeed(&group, 2, "rejoin", &["--yes"]);
     let _rejoined = open(&group, 2, 2).unwrap();
     wait("the catch-up", || group.run(2, "health", &["--synced"]).status.success());
     assert_eq!(total_on(&client, 2), "1");

@@ -95,6 +95,7 @@ fn change_stored_messages(group: &Group) {
 
 #[test]
 fn retained_command_has_the_result_of_the_whole_log_or_its_stored_messages() {
+    crate::group::allow_forked_histories();
     let mut group = record();
     let whole: Vec<_> = (0..ROUNDS).map(|round| trace(&group, round)).collect();
     let old = &whole[OLD as usize];

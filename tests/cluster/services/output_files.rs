@@ -29,6 +29,7 @@ pub(super) fn listed(group: &Group, node: usize, wanted: impl Fn(&Value) -> bool
 
 #[test]
 fn outputs_are_equal_on_all_nodes_and_rebuilt_after_a_crash_corruption_or_deletion() {
+    crate::group::allow_errors!(OUTPUT_CORRUPT);
     let mut group = Group::start(3, "sequencer", &[]);
     let mut client = group.client("publisher");
     for number in 1..=50 {
@@ -69,6 +70,7 @@ fn outputs_are_equal_on_all_nodes_and_rebuilt_after_a_crash_corruption_or_deleti
 
 #[test]
 fn a_node_fetches_the_messages_that_no_log_has() {
+    crate::group::allow_errors!(OUTPUT_CORRUPT);
     let trim = ["retention.size_bytes=262144"];
     let mut group = Group::start(3, "sequencer", &[SMALL, &trim].concat());
     let mut client = group.client("publisher");
@@ -91,6 +93,7 @@ fn a_node_fetches_the_messages_that_no_log_has() {
 
 #[test]
 fn health_and_backup_warn_of_missing_messages() {
+    crate::group::allow_errors!(OUTPUT_CORRUPT);
     let trim = ["retention.size_bytes=262144"];
     let mut group = Group::start(1, "sequencer", &[SMALL, &trim].concat());
     let mut client = group.client("publisher");
@@ -153,6 +156,8 @@ fn setting_output_retention_age_s() {
 
 #[test]
 fn backup_keeps_the_log_that_rebuilds_its_missing_messages_or_warns() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(OUTPUT_CORRUPT);
     for is_trimmed in [false, true] {
         let trim: &[&str] = if is_trimmed { &["retention.size_bytes=262144"] } else { &[] };
         let mut group = Group::start(1, "sequencer", &[SMALL, trim].concat());
@@ -176,7 +181,8 @@ fn backup_keeps_the_log_that_rebuilds_its_missing_messages_or_warns() {
         assert_eq!(verified.status.code(), Some(is_trimmed.into()), "{verified:?}");
         assert_eq!(out(&verified).contains("400 messages are missing"), is_trimmed);
         let new = Group::found(1, "sequencer", SMALL);
-        let restored = new.run(0, "restore", &["--as-new-group", "--from", to.to_str().unwrap()]);
+        let restored =
+            new.run(0, "recover", &["--yes", "--as-new-cluster", "--from", to.to_str().unwrap()]);
         assert!(restored.status.success(), "{restored:?}");
         assert_eq!(err(&restored).contains("400 messages are missing"), is_trimmed);
         if !is_trimmed {

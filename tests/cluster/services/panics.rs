@@ -128,6 +128,8 @@ fn expected(caller: &Caller) -> Vec<u8> {
 
 #[test]
 fn skipping_a_poison_command_keeps_all_other_entries() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(NODE_STOPPED, SERVICE_PANICKED);
     let mut group = Group::found(3, "echo", &[SMALL, TRIMMED].concat());
     start_fragile(&mut group, 0..3);
     let first = leader(&mut group);
@@ -213,7 +215,11 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
     assert!(group.run(leads, "backup", &["--to", &backup]).status.success());
     let copy = Group::found(1, "echo", &[SMALL, TRIMMED].concat());
     let id = format!("{:016x}", copy.nodes[0].settings.group.id.0);
-    assert!(copy.run(0, "restore", &["--from", &backup, "--as-new-group", &id]).status.success());
+    assert!(
+        copy.run(0, "recover", &["--yes", "--from", &backup, "--as-new-cluster", &id])
+            .status
+            .success()
+    );
     assert_eq!(replayed_hash(&copy, 0, &to), replayed);
     for node in 0..3 {
         let output = group.run(node, "snapshot", &[]);
@@ -228,6 +234,7 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
 
 #[test]
 fn acknowledged_command_is_not_skipped_when_a_new_build_panics_on_it() {
+    crate::group::allow_errors!(NODE_STOPPED, SERVICE_PANICKED);
     let mut group = Group::start(3, "echo", TRIMMED);
     let mut caller = group.client("test");
     assert_eq!(caller.call(POISON).outcome, Outcome::Applied);
@@ -264,6 +271,7 @@ fn acknowledged_command_is_not_skipped_when_a_new_build_panics_on_it() {
 
 #[test]
 fn event_is_written_before_a_panic_ends_the_process() {
+    crate::group::allow_errors!(NODE_STOPPED, SERVICE_PANICKED);
     let mut group = Group::found(1, "echo", &[]);
     let mut command = fragile(&group, 0);
     command.env("FRAGILE_ABORTS", "1");
@@ -277,6 +285,7 @@ fn event_is_written_before_a_panic_ends_the_process() {
 
 #[test]
 fn engine_whose_query_panics_goes_on() {
+    crate::group::allow_errors!(QUERY_PANICKED);
     run_as_node_if_asked();
     let directory = tempfile::tempdir().unwrap();
     let engine =
@@ -289,6 +298,7 @@ fn engine_whose_query_panics_goes_on() {
 
 #[test]
 fn panic_on_the_snapshot_thread_halts_the_node() {
+    crate::group::allow_errors!(NODE_STOPPED, SERVICE_PANICKED);
     let directory = tempfile::tempdir().unwrap();
     let engine =
         quorate::Engine::open(directory.path(), Watched::<Echo, Fragile>::default()).unwrap();

@@ -136,10 +136,11 @@ fn send_query_and_tail_use_the_text_form_and_the_stock_program_sends_bytes() {
 
 #[test]
 fn other_programs_refuse_the_data_and_change_nothing() {
+    crate::group::allow_forked_histories();
     let refuse = |group: &Group| {
         let before = files(group, 0);
         let text = r#"belongs to service "ledger", but this program runs "echo""#;
-        for args in [&["node"][..], &["recover", "--yes"], &["recover", "--discard"], &["replay"]] {
+        for args in [&["node"][..], &["recover", "--yes"], &["replay"]] {
             assert_fails(&group.run(0, args[0], &args[1..]), 3, text);
         }
         let log = |args: &[&str]| {
@@ -168,6 +169,8 @@ fn other_programs_refuse_the_data_and_change_nothing() {
 
 #[test]
 fn a_declined_recover_changes_no_file_and_a_confirmed_one_keeps_the_balances() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(CORRUPTION_FOUND, REPAIR_FAILED);
     let mut group = start(3, &[]);
     trim(&mut group);
     assert_eq!(transfer(&group, 0), 90);
@@ -181,7 +184,7 @@ fn a_declined_recover_changes_no_file_and_a_confirmed_one_keeps_the_balances() {
     fs::write(&newest, bytes).unwrap();
     let before = files(&group, 2);
     group.wait_until("there is a leader", |all| all.iter().any(|status| status["quorum"] == true));
-    assert_fails(&LEDGER.run(&group, 2, &["recover", "--discard", "--all"], ""), 1, "add --yes");
+    assert!(LEDGER.ok(&group, 2, &["rejoin"], "").contains("nothing needs to be discarded"));
     group.kill(0);
     group.kill(1);
     assert_fails(&LEDGER.run(&group, 2, &["recover"], ""), 1, "nothing was changed");
@@ -265,6 +268,7 @@ fn the_program_and_an_engine_install_a_snapshot_by_themselves() {
 
 #[test]
 fn the_program_and_an_engine_continue_alone_by_themselves() {
+    crate::group::allow_forked_histories();
     let mut group = start(2, STEADY);
     trim(&mut group);
     LEDGER.ok(&group, 0, &["member", "solo", "0", "--after", "4s"], "");

@@ -5,13 +5,14 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate::Engine;
+use quorate::client::raw::{ConnectOptions, UdpClient};
 use quorate::config::ConfigBuilder;
 use quorate::environment::{Datagrams, Environment, Host, InMemory, Storage};
 use quorate::log::{LogReader, ReadOptions};
 use quorate::messages::{MESSAGE_BYTES_MAX, MessageError};
 use quorate::typed::Message;
 use quorate::types::NodeId;
-use quorate::{ConnectOptions, Engine, UdpClient};
 
 use self::example::Plain;
 use super::example::LEDGER;
@@ -142,11 +143,9 @@ fn assert_refused(storage: impl Storage + Clone + Send + Sync + 'static) {
     for line in [
         &backup,
         "replay",
-        "set-aside --yes",
         "rejoin --yes",
         "recover --yes",
         "recover --rebuild-state --yes",
-        "recover --accept-loss --yes",
         "node",
     ] {
         let output = LEDGER.run(&group, 0, &line.split(' ').collect::<Vec<_>>(), "");
@@ -180,9 +179,7 @@ fn messages_reach_one_member_or_all_and_need_no_quorum() {
     let mut engines: Vec<_> = (0..4).map(|node| open(&group, node, Host)).collect();
     let all: Vec<_> = engines.iter().map(Engine::messenger::<Note>).collect();
     let note = |bytes| Note("x".repeat(bytes));
-    eventually("the feature level", || {
-        all[0].send(NodeId(2), &note(1)).map_err(|it| it.to_string())
-    });
+    all[0].send(NodeId(2), &note(1)).unwrap();
     assert_eq!(all[2].receive(PATIENCE).unwrap(), (NodeId(0), note(1)));
     all[0].broadcast(&note(MESSAGE_BYTES_MAX)).unwrap();
     for other in &all[1..] {

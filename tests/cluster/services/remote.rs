@@ -77,7 +77,7 @@ impl Lab {
     /// Polls the group table at `node` until it is as wanted, and returns it with the exit code.
     fn table(&self, node: usize, wanted: impl Fn(&Value) -> bool) -> (Value, i32) {
         let output = eventually(
-            || self.run("view", node, "status --group --json"),
+            || self.run("view", node, "status --cluster --json"),
             |output| serde_json::from_slice(&output.stdout).is_ok_and(|table| wanted(&table)),
         );
         (serde_json::from_slice(&output.stdout).unwrap(), output.status.code().unwrap())
@@ -167,7 +167,7 @@ fn admin_subcommands_work_through_a_follower_and_are_audited() {
     run("location create depot");
     assert!(run("location list").contains("depot"));
 
-    run("cert site harbour --to site");
+    run("cert location harbour --to site");
     run("cert trust --to trust.pem");
     quorate::runtime::Trust::read(&lab.home.path().join("trust.pem")).unwrap();
     let mode = |name| fs::metadata(lab.home.path().join(name)).unwrap().permissions().mode();
@@ -194,7 +194,7 @@ fn admin_subcommands_work_through_a_follower_and_are_audited() {
     eventually(events, |output| out(output).contains(&audited));
 
     lab.group.settle();
-    let stop = || lab.run("operate", follower, "stop --group");
+    let stop = || lab.run("operate", follower, "stop --cluster");
     assert!(
         out(&eventually(stop, |output| output.status.success())).contains("stopped at position")
     );
@@ -207,6 +207,7 @@ fn admin_subcommands_work_through_a_follower_and_are_audited() {
 
 #[test]
 fn roles_limit_what_an_operator_may_do() {
+    crate::group::allow_forked_histories();
     let disk = ["group.durability.leader=disk", "group.durability.follower=disk"];
     let mut lab = Lab::loopback(1, &disk);
     for line in ["stop", "snapshot", "set start-wait 7s", "identity issue a", "cert trust --to t"] {
@@ -218,7 +219,7 @@ fn roles_limit_what_an_operator_may_do() {
     lab.group.wait_for_event(0, "Q-1141");
     assert!(lab.group.events(0).contains("permission denied for view@127.0.0.1"));
     assert!(done(&lab.run("unsafe", 0, "set durability memory/memory")).contains("memory/memory"));
-    fails(&lab.run("unsafe", 0, "recover --discard"), 2, "needs the node's files");
+    fails(&lab.run("unsafe", 0, "recover --rebuild-state"), 2, "needs the node's files");
 
     let mut by_environment = quorate();
     by_environment.env("QUORATE_REMOTE", format!("https://{}/", lab.addresses[0]));
@@ -344,6 +345,7 @@ fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
 
 #[test]
 fn group_table_shows_dead_members_and_a_remote_operator_recovers_the_survivor() {
+    crate::group::allow_forked_histories();
     let mut lab = Lab::loopback(3, STEADY);
     let (table, code) = lab.table(1, |table| {
         column(table, "problems") == json!([[], [], []])
@@ -354,7 +356,7 @@ fn group_table_shows_dead_members_and_a_remote_operator_recovers_the_survivor() 
     assert_eq!(column(&table, "version"), Value::from(vec![env!("CARGO_PKG_VERSION"); 3]));
     assert!(table["members"][2]["transport"].as_str().unwrap().ends_with("cast"));
 
-    let mut watch = lab.command("view", 0, "status --group --watch --json");
+    let mut watch = lab.command("view", 0, "status --cluster --watch --json");
     let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
     let mut updates = BufReader::new(watch.stdout.take().unwrap()).lines();
     updates.next().unwrap().unwrap();
@@ -382,7 +384,7 @@ fn group_table_shows_dead_members_and_a_remote_operator_recovers_the_survivor() 
         table["quorum"] == false && column(table, "reachable") == json!([true, false, false])
     });
     assert_eq!((code, &table["members"][0]["problems"]), (1, &json!(["no quorum"])));
-    let local = lab.group.run(0, "status", &["--group"]);
+    let local = lab.group.run(0, "status", &["--cluster"]);
     assert!(local.status.code() == Some(1) && out(&local).contains("NO QUORUM"), "{local:?}");
 
     assert!(done(&lab.run("unsafe", 0, "recover --yes")).contains("created generation"));
@@ -398,7 +400,7 @@ fn group_table_without_certificates_shows_reachability() {
     let group = group.start_all();
     let table = |output: &Output| serde_json::from_slice::<Value>(&output.stdout).unwrap();
     let output = eventually(
-        || group.run(0, "status", &["--group", "--json"]),
+        || group.run(0, "status", &["--cluster", "--json"]),
         |output| column(&table(output), "reachable") == json!([true, true]),
     );
     assert_eq!(table(&output)["members_asked"], false);
@@ -441,7 +443,7 @@ fn group_stop_fails_if_its_leader_crashes() {
     let hung = (leader + 1) % 3;
     lab.group.signal(hung, "STOP");
     let stop =
-        lab.command("operate", leader, "stop --group").stderr(Stdio::piped()).spawn().unwrap();
+        lab.command("operate", leader, "stop --cluster").stderr(Stdio::piped()).spawn().unwrap();
     eventually(|| lab.run("view", leader, "events"), |output| out(output).contains("stop group"));
     lab.group.kill(leader);
     let output = stop.wait_with_output().unwrap();
@@ -451,6 +453,7 @@ fn group_stop_fails_if_its_leader_crashes() {
 
 #[test]
 fn leader_checks_the_role_for_a_command_from_a_lagging_follower() {
+    crate::group::allow_errors!(DISK_FULL);
     let mut lab = Lab::loopback(
         2,
         &[SMALL, &["members.1.observer=true", "group.durability.leader=memory"]].concat(),

@@ -160,6 +160,7 @@ fn log(group: &Group, subcommand: &str, args: &[&str]) -> String {
 
 #[test]
 fn changed_build_is_refused_by_the_log_the_snapshot_and_the_backup() {
+    crate::group::allow_errors!(NODE_STOPPED, SCHEMA_REFUSED);
     let group = found(1);
     let builds: [(Factory, _); 2] =
         [(first::new, extended::Side::Buy), (extended::new, extended::Side::Short)];
@@ -187,13 +188,13 @@ fn changed_build_is_refused_by_the_log_the_snapshot_and_the_backup() {
     let taken = group.run(0, "backup", &["--to", backup.to_str().unwrap()]);
     assert!(taken.status.success(), "{}", err(&taken));
     let copy = found(1);
-    let restored = copy.run(0, "restore", &["--from", backup.to_str().unwrap(), "--as-new-group"]);
-    assert!(restored.status.success(), "{}", err(&restored));
+    crate::processes::backup::copy_into(&copy, 0, &backup);
     assert_refused(&copy, 0, open(&copy, 0, swapped::new), SWAPPED);
 }
 
 #[test]
 fn addition_rolls_out_and_other_builds_cannot_catch_up() {
+    crate::group::allow_errors!(NODE_STOPPED, SCHEMA_REFUSED);
     let group = found(3);
     let mut engines: Vec<_> = (0..3).map(|node| open(&group, node, first::new).unwrap()).collect();
     send(&group, &extended::Side::Buy);
@@ -275,6 +276,7 @@ fn schema_in_the_log_changes_with_the_service_version() {
 
 #[test]
 fn unreadable_type_starts_no_cluster_and_is_not_sent() {
+    crate::group::allow_errors!(NODE_STOPPED, SCHEMA_REFUSED);
     let cause = "Side needs a self-describing format";
     let refused =
         tagged::new().text_form().unwrap().parse(MessageKind::Command, r#"{"type":"Buy"}"#);

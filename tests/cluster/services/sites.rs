@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::browser::{Browser, http};
 use crate::group::polling::eventually;
 use crate::group::{CALM, Folder, Group, PATIENCE, SMALL, STEADY, err, out, quorate};
+use crate::processes::backup::copy_into;
 use crate::services::forced::{
     SOON, commit, leader, lost_commands, refused, succeeds, wait_without_quorum,
 };
@@ -49,7 +50,7 @@ fn setting_members_site() {
         out(&group.run(1, "status", &[])).contains("site_b       active, ready, lag 0 entries")
     );
     assert!(
-        out(&group.run(1, "status", &["--group"]))
+        out(&group.run(1, "status", &["--cluster"]))
             .contains("site a: standby, NOT READY, lag unknown")
     );
     refused(&group, 1, "site", &["switch", "a"], "site a lacks a majority");
@@ -147,7 +148,6 @@ fn column_that_seems_to_name_sites_never_makes_voters_of_all() {
 fn running_group_gains_a_standby_site() {
     let mut group = Group::start(2, "echo", &["members.1.observer=true", "threads.idle=park"]);
     commit(&group, 3);
-    refused(&group, 0, "site", &["take-over", "--yes"], "has no site");
     let (data, dir) = (group.free_address(), group.path().join("group"));
     succeeds(
         &group,
@@ -168,6 +168,7 @@ fn running_group_gains_a_standby_site() {
 
 #[test]
 fn client_and_subscriber_follow_a_switch_and_a_take_over() {
+    crate::group::allow_forked_histories();
     let mut group = found("ab", "sequencer");
     let outputs = [0, 1].map(|node| (format!("members.{node}.output"), group.free_address()));
     let layers = ConfigBuilder::new().file(&group.nodes[0].file);
@@ -195,12 +196,13 @@ fn client_and_subscriber_follow_a_switch_and_a_take_over() {
     exchange(2);
     group.settle();
     group.kill(1);
-    succeeds(&group, 0, "site", &["take-over", "--yes"]);
+    succeeds(&group, 0, "recover", &["--yes"]);
     exchange(3);
 }
 
 #[test]
 fn remote_take_over_uses_the_newest_log_and_the_old_site_reports_its_loss() {
+    crate::group::allow_forked_histories();
     let mut group = found("abb", "echo");
     let (address, home) = (group.free_address(), Folder::new());
     for role in ["view", "operate", "unsafe"] {
@@ -213,7 +215,7 @@ fn remote_take_over_uses_the_newest_log_and_the_old_site_reports_its_loss() {
     }
     let remote = |role: &str, line: &str| -> Output {
         let mut command = quorate();
-        command.arg("site").args(line.split(' ')).args(["--remote", &address, "--operator"]);
+        command.args(line.split(' ')).args(["--remote", &address, "--operator"]);
         command.arg(home.path().join(format!("{role}.operator"))).output().unwrap()
     };
     let says = |role, line, code, text| {
@@ -234,23 +236,23 @@ fn remote_take_over_uses_the_newest_log_and_the_old_site_reports_its_loss() {
     group.start_node(2);
     wait_without_quorum(&mut group);
 
-    says("view", "switch b", 1, "needs the role operate");
-    says("operate", "take-over --yes", 1, "needs the role unsafe");
-    says("unsafe", "take-over", 1, "lost      later entries");
+    says("view", "site switch b", 1, "needs the role operate");
+    says("operate", "recover --yes", 1, "needs the role unsafe");
+    says("unsafe", "recover", 1, "lost      later entries");
     assert_eq!(group.events_with(1, "Q-1180"), 0);
-    says("unsafe", "take-over --yes", 0, "site b: active, ready");
+    says("unsafe", "recover --yes", 0, "site b: active, ready");
 
     group.start_node(0);
     group.wait_until("the old site answers", |all| {
         all[1]["sites"][0]["other_history"] == json!([0])
     });
-    says("operate", "switch a", 1, "quorate rejoin --site a");
-    says("operate", "rejoin a --yes", 1, "needs the role unsafe");
-    says("unsafe", "rejoin a", 1, "nothing was changed");
+    says("operate", "site switch a", 1, "quorate rejoin --site a");
+    says("operate", "rejoin --site a --yes", 1, "needs the role unsafe");
+    says("unsafe", "rejoin --site a", 1, "nothing was changed");
     assert_eq!(lost_commands(&group, 0), 0);
-    says("unsafe", "rejoin a --yes", 0, "site a: standby, ready");
+    says("unsafe", "rejoin --site a --yes", 0, "site a: standby, ready");
     assert_eq!(lost_commands(&group, 0), 4);
-    says("operate", "switch a", 0, "site a: active");
+    says("operate", "site switch a", 0, "site a: active");
     group.stop_all();
     group.replay(0).assert_holds(&kept);
 }
@@ -282,11 +284,12 @@ fn metrics_and_console_show_the_lag_of_a_lost_standby() {
 
 #[test]
 fn site_that_took_over_rejoins_only_after_an_overwrite() {
+    crate::group::allow_forked_histories();
     let mut group = found("ab", "echo").start_all();
     wait_for_voters(&mut group, &json!([[0], []]));
     group.settle();
     group.stop(0);
-    succeeds(&group, 1, "site", &["take-over", "--yes"]);
+    succeeds(&group, 1, "recover", &["--yes"]);
     group.stop(1);
     group.start_node(0);
     commit(&group, 1);
@@ -304,12 +307,13 @@ fn site_that_took_over_rejoins_only_after_an_overwrite() {
     group.start_node(0);
     leader(&mut group);
     group.start_node(1);
-    succeeds(&group, 0, "site", &["rejoin", "b", "--yes"]);
+    succeeds(&group, 0, "rejoin", &["--site", "b", "--yes"]);
     wait_for_voters(&mut group, &json!([[0], []]));
 }
 
 #[test]
 fn diverged_node_does_not_report_its_site_as_ready() {
+    crate::group::allow_forked_histories();
     let mut group = found("abc", "echo").start_all();
     wait_for_voters(&mut group, &json!([[0], [], []]));
     group.stop(1);
@@ -328,6 +332,7 @@ fn diverged_node_does_not_report_its_site_as_ready() {
 
 #[test]
 fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
+    crate::group::allow_forked_histories();
     let mut old = found("ab", "sequencer").start_all();
     wait_for_voters(&mut old, &json!([[0], []]));
     succeeds(&old, 0, "site", &["switch", "b"]);
@@ -336,18 +341,9 @@ fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
     let path = old.path().join("backup");
     let backup = path.to_str().unwrap();
     succeeds(&old, 1, "backup", &["--to", backup]);
-    let warning = |group: &Group, node, flags: &[&str]| {
-        let output = group.run(node, "restore", &[&["--from", backup], flags].concat());
-        assert!(output.status.success(), "{output:?}");
-        err(&output)
-    };
-    std::fs::remove_dir_all(old.data(0)).unwrap();
-    assert!(warning(&old, 0, &[]).contains("restore one of the voters {1}"));
-    let plan = err(&old.run(0, "restore", &["--from", backup]));
-    assert!(plan.contains("this node did not vote at that point"), "{plan}");
 
     let mut new = found("aaab", "sequencer");
-    assert!(warning(&new, 3, &["--as-new-group"]).contains("node 3 does not vote"));
+    copy_into(&new, 3, &path);
     new.start_node(3);
     new.wait_until("the restored node runs", |_| true);
     // Empty voters wait one leader timeout for node 3, and then bootstrap without it.
@@ -355,7 +351,7 @@ fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
     new.wait_for_event(1, "Q-1112");
     new.kill(0);
     std::fs::remove_dir_all(new.data(0)).unwrap();
-    assert_eq!(warning(&new, 0, &["--as-new-group"]), "");
+    copy_into(&new, 0, &path);
     new.start_node(0);
     wait_for_voters(&mut new, &json!([[0, 1, 2], []]));
     assert!(new.settle().iter().all(|status| status["sequence"].as_u64() > Some(30)));
@@ -363,6 +359,7 @@ fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
 
 #[test]
 fn site_that_started_empty_stops_and_rejoins() {
+    crate::group::allow_forked_histories();
     let mut group = found("ab", "echo").start_all();
     wait_for_voters(&mut group, &json!([[0], []]));
     succeeds(&group, 0, "site", &["switch", "b"]);
@@ -378,13 +375,15 @@ fn site_that_started_empty_stops_and_rejoins() {
     group.wait_until("it has stopped", |all| {
         all[0]["standing"] == "diverged" && all[1]["quorum"] == true
     });
-    succeeds(&group, 1, "site", &["rejoin", "a", "--yes"]);
+    succeeds(&group, 1, "rejoin", &["--site", "a", "--yes"]);
     succeeds(&group, 1, "site", &["switch", "a"]);
     assert_eq!(leader(&mut group), 0);
 }
 
 #[test]
 fn node_that_died_in_its_take_over_rejoins_its_own_site() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(RECOVERY_INTERRUPTED);
     let mut group = found("abb", "echo").start_all();
     wait_for_voters(&mut group, &json!([[0], []]));
     group.settle();
@@ -400,13 +399,14 @@ fn node_that_died_in_its_take_over_rejoins_its_own_site() {
     group.start_node(2);
     group.wait_for_event(2, "Q-1422");
     assert_eq!(leader(&mut group), 1);
-    succeeds(&group, 1, "site", &["rejoin", "b", "--yes"]);
+    succeeds(&group, 1, "rejoin", &["--site", "b", "--yes"]);
     assert_eq!(lost_commands(&group, 2), 2);
     group.wait_until("it votes", |all| all[1]["standing"] == "voter");
 }
 
 #[test]
 fn take_over_continues_after_installing_a_snapshot() {
+    crate::group::allow_forked_histories();
     let trim = ["retention.size_bytes=262144", "retention.member_bytes=262144"];
     let sites = ["members.0.site=a", "members.1.site=b", "members.2.site=b", "threads.idle=park"];
     let mut group = Group::start(3, "echo", &[STEADY, SMALL, &trim, &sites].concat());
@@ -423,7 +423,7 @@ fn take_over_continues_after_installing_a_snapshot() {
     group.kill(0);
     group.start_node(1);
     wait_without_quorum(&mut group);
-    succeeds(&group, 1, "site", &["take-over", "--yes"]);
+    succeeds(&group, 1, "recover", &["--yes"]);
     assert_eq!(group.events_with(1, "Q-1154"), 1, "{}", group.told(1));
     assert!(group.events(1).contains(": accepted (site take-over)"), "{}", group.events(1));
 }

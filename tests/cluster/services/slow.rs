@@ -239,6 +239,18 @@ fn slow_commands_in_a_row_cause_no_election() {
 }
 
 #[test]
+fn fresh_status_is_answered_while_the_core_is_stalled() {
+    let service = Sluggish::default();
+    let (group, _nodes, client) = start(1, CALM, &service);
+    let applied = group.word(0, "commands_applied");
+    let slow = client.execute(&Command::Slow);
+    service.gate.wait_for(1);
+    assert_eq!(group.word(0, "commands_applied"), applied);
+    service.gate.is_open.store(true, SeqCst);
+    slow.wait().unwrap();
+}
+
+#[test]
 fn lasting_overload_is_reported_and_rejects_nothing() {
     let (group, _nodes, greedy) = start(1, CALM, &Sluggish::default());
     let nap = || greedy.execute(&Command::Nap(20));

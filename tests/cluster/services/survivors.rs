@@ -27,6 +27,7 @@ fn admin(group: &Group, node: usize, line: &str) -> Value {
 
 #[test]
 fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", SMALL);
     let kept = commit(&group, 10);
     wait_until_whole(&mut group);
@@ -55,7 +56,7 @@ fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
     for node in [0, 1] {
         group.wait_for_event(node, "Q-1182");
         group.stop(node);
-        succeeds(&group, node, "recover", &["--discard", "--yes"]);
+        succeeds(&group, node, "rejoin", &["--yes"]);
         assert_eq!(lost_commands(&group, node), 6);
         group.start_node(node);
         succeeds(&group, 2, "member", &["promote", &node.to_string(), "--priority", "normal"]);
@@ -72,6 +73,8 @@ fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
 
 #[test]
 fn one_of_two_operates_solo_by_admin_commands_unless_the_other_has_returned() {
+    crate::group::allow_forked_histories();
+    crate::group::allow_errors!(SOLO_REFUSED);
     let mut group = Group::start(2, "echo", &[SMALL, STEADY].concat());
     let kept = commit(&group, 10);
     wait_until_whole(&mut group);
@@ -117,6 +120,7 @@ fn one_of_two_operates_solo_by_admin_commands_unless_the_other_has_returned() {
 
 #[test]
 fn two_required_survivors_of_four_both_vote_again() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(4, "echo", &[SMALL, STEADY].concat());
     let kept = commit(&group, 10);
     wait_until_whole(&mut group);
@@ -138,6 +142,7 @@ fn two_required_survivors_of_four_both_vote_again() {
 
 #[test]
 fn recovery_needs_the_unsafe_role() {
+    crate::group::allow_forked_histories();
     if Peer::own().user != 0 {
         println!("SKIPPED: only root can run a command as another user");
         return;

@@ -195,6 +195,7 @@ pub(super) fn first_entry(trace: &str) -> &str {
 
 #[test]
 fn service_with_its_own_printer_is_traced_by_any_number_although_it_prints_and_panics() {
+    crate::group::allow_errors!(NODE_STOPPED, SERVICE_PANICKED);
     let group = TICKETS.start(1, &[]);
     let trace = |what: &str| {
         printed(TICKETS.command(), &group, &format!("trace --hurry group/node-0 {what}"))
@@ -289,6 +290,7 @@ fn event_or_public_message_does_not_lead_to_another_senders_order() {
 
 #[test]
 fn assigned_id_leads_to_its_own_order_across_a_snapshot_and_a_restore() {
+    crate::group::allow_forked_histories();
     let mut group = DEALS.start(1, &[]);
     let run = |group: &Group, line: &str| {
         printed(DEALS.command(), group, &format!("{line} --config group/node-0.toml"))
@@ -304,7 +306,7 @@ fn assigned_id_leads_to_its_own_order_across_a_snapshot_and_a_restore() {
     send(&group, "bob", &r#"{"Counter":{"maker":9001,"token":1}} "#.repeat(30));
     run(&group, "backup --to backups/undone");
     group.stop(0);
-    run(&group, "restore --from backups/kept --yes");
+    run(&group, "recover --from backups/kept --yes");
     DEALS.start_node(&mut group, 0);
     send(&group, "bob", r#"{"Offer":{"token":2,"price":3}}"#);
     DEALS.ok(&group, 0, &["snapshot"], "");
@@ -321,6 +323,7 @@ fn assigned_id_leads_to_its_own_order_across_a_snapshot_and_a_restore() {
 
 #[test]
 fn restore_hides_undone_waits_and_its_copy_is_not_replayed_to_the_origin() {
+    crate::group::allow_forked_histories();
     let mut group = TICKETS.start(1, &[]);
     let run = |group: &Group, line: &str| printed(TICKETS.command(), group, line);
     let slow =
@@ -336,7 +339,7 @@ fn restore_hides_undone_waits_and_its_copy_is_not_replayed_to_the_origin() {
     shows(&[&undone], || slow(&group, "group"));
 
     let copy = TICKETS.found(1, &[]);
-    TICKETS.ok(&copy, 0, &["restore", "--from", backup, "--as-new-cluster", "--yes"], "");
+    TICKETS.ok(&copy, 0, &["recover", "--from", backup, "--as-new-cluster", "--yes"], "");
     let replay = format!("drive --config group/node-0.toml --replay {}", copy.data(0).display());
     shows(&["a second time", "--sequence"], || run(&group, &replay));
 

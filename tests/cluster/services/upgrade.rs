@@ -40,7 +40,8 @@ impl Bank {
         let trimming = ["snapshot.interval_bytes=0", "retention.size_bytes=262144"];
         let group = OLD.start(nodes, &[SMALL, &trimming].concat());
         // The client is not polled while nodes restart, so its session must outlast that.
-        let mut options = quorate::ConnectOptions::of(&group.nodes[0].settings, "bank");
+        let mut options =
+            quorate::client::raw::ConnectOptions::of(&group.nodes[0].settings, "bank");
         options.session_timeout_ns = 600 * quorate::Nanos::SECOND;
         let client = Caller::with(options);
         let mut bank = Self { group, client, transfers: 0 };
@@ -141,6 +142,13 @@ fn assert_old_build_is_refused(group: &mut Group, node: usize) {
 
 #[test]
 fn rolling_upgrade_under_load_changes_no_acknowledged_result() {
+    crate::group::allow_errors!(
+        NODE_STOPPED,
+        REPLAY_MISMATCH,
+        SERVICE_VERSION_UNSUPPORTED,
+        STATE_DISPUTED,
+        STATE_HASH_MISMATCH
+    );
     let mut bank = Bank::aged(3);
     for node in 0..3 {
         let refused = bank.raise("2");
@@ -189,7 +197,6 @@ fn rolling_upgrade_under_load_changes_no_acknowledged_result() {
         assert_eq!(status["service_version"]["in_force"], 2);
         assert_eq!(status["state_hash"], statuses[0]["state_hash"]);
         assert_eq!(bank.group.events_with(node, "Q-1260"), 1);
-        assert!(bank.group.data(node).join("needs-newer-quorate-feature-level-2").exists());
         for code in ["Q-1105", "Q-1131", "Q-1132", "Q-1262", "Q-1263"] {
             assert_eq!(bank.group.events_with(node, code), 0, "{}", bank.group.told(node));
         }
@@ -198,6 +205,7 @@ fn rolling_upgrade_under_load_changes_no_acknowledged_result() {
 
 #[test]
 fn old_build_that_meets_the_switch_while_it_runs_stops() {
+    crate::group::allow_errors!(NODE_STOPPED, SERVICE_VERSION_UNSUPPORTED);
     let mut bank = Bank::aged(3);
     (0..3).for_each(|node| bank.restart(node, NEW));
     bank.group.stop(2);
@@ -293,6 +301,7 @@ fn refusal_of_unraised(group: &Group) -> String {
 
 #[test]
 fn forgotten_version_raise_stops_the_replay() {
+    crate::group::allow_errors!(NODE_STOPPED, REPLAY_MISMATCH);
     let mut bank = Bank::aged(1);
     // No account 9 exists, so the new rules change only the reply, which the client then confirms.
     let rejected = bank.call(&Command::Freeze { account: 9 });

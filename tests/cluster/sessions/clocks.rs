@@ -110,6 +110,7 @@ fn only_a_majority_of_clocks_moves_cluster_time() {
 
 #[test]
 fn plan_from_a_fast_clock_does_not_give_up_the_serving_history() {
+    crate::group::allow_forked_histories();
     let Some((mut group, library)) = start("echo", SMALL) else { return };
     commit(&group, 1);
     group.settle();

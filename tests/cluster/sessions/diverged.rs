@@ -4,6 +4,7 @@ use crate::group::{Group, err, out};
 
 #[test]
 fn a_diverged_node_shows_it_in_its_status_and_refuses_queries() {
+    crate::group::allow_forked_histories();
     let mut group = Group::start(3, "echo", &[]);
     let statuses = group.settle();
     let survivor = statuses.iter().position(|status| status["role"] == "follower").unwrap();

@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use quorate::client::{ConnectOptions, Outcome, SessionEvent, SessionOptions, UdpGateway};
+use quorate::client::raw::{ConnectOptions, UdpGateway};
+use quorate::client::{Outcome, SessionEvent, SessionOptions};
 use quorate::limits::COMMAND_BYTES_MAX;
 
 use crate::group::{Group, PATIENCE};

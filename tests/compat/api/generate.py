@@ -1,42 +1,36 @@
 #!/usr/bin/env python3
-"""Prints Rust code that compiles only while a release's public API is intact.
+"""Prints Rust code that compiles only while a release's documented API is intact.
 
-Usage: generate.py DEFAULT FULL [EARLIER.rs.in ...] > COMMIT.rs.in
+Usage: generate.py FOLDER > ../last-release/api.rs.in
 
-DEFAULT and FULL are folders with the rustdoc JSON (Rust 1.95) of the release's crates, without and with the features
-`fix` and `sim`. Run these commands in the root of the release:
+FOLDER has the rustdoc JSON (Rust 1.95) of the release's crates. Run these commands in the root of the release:
 
     export RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Zunstable-options --output-format json --document-hidden-items'
-    cargo doc --no-deps --lib --target-dir target/api && cp -r target/api/doc DEFAULT
-    cargo doc --no-deps --lib --target-dir target/api --features fix,sim && cp -r target/api/doc FULL
+    cargo doc --no-deps --lib --features fix,sim --target-dir target/api    # writes target/api/doc
 
-Each output line is one check: a path, a signature, a field, a variant, a trait's required items or a type's traits.
-Checks that the files of earlier releases already have are left out. So are hidden items, because a new one is public only
-for the inner crates. It is an error if a path of an earlier release is not found.
+The output has a line for the names of each module, and a line for each item with its signatures, fields, variants and
+traits. Hidden items are left out, except those in NEEDED.
 """
 
 import collections
 import gc
 import json
 import pathlib
-import re
 import sys
 
-# What programs call or implement. Types that these take or return, directly or in public fields, are closed:
-# they get no new field or variant.
-ROOTS = """runtime::Engine runtime::EngineBuilder runtime::HostClient runtime::HostReader runtime::NodeOptions
-           client::Client service::Service service::Context service::Reply runtime::config::Layers
-           runtime::config::Founding io::LogReader frame::Kind runtime::environment::Environment
-           runtime::environment::Transport runtime::environment::Storage
-           Client main client::ClientConfig client::Credential client::Pending service::OutputRecorder
-           service::TextForm client::PolledClient client::SharedGateway Program""".split()
-ROOT_MODULES = tuple(
-    f"quorate::{module}::" for module in "admin config conformance environment events fix locations log subscribe typed".split()
-)
-# What the threads of a node say to each other may grow in place.
-INTERNAL_MODULE = "quorate::link::"
-# The features of FULL.
-OPTIONAL = 'feature = "fix", feature = "sim"'
+# The hidden paths that a program needs to follow src/api/environment.md.
+NEEDED = {
+    "quorate::conformance::disk",
+    "quorate::conformance::hot_tier",
+    "quorate::conformance::network",
+    "quorate::io::net::udp::UdpNetwork",
+    "quorate::link::Wake",
+    "quorate::stream::auth::authenticator::Authenticator",
+    "quorate::stream::transport::datagram::DatagramHeader",
+}
+# What needs no path in the output.
+PRELUDE = set("AsRef Box Clone Copy Default Eq Fn FnMut FnOnce From Into IntoIterator Iterator Option Ord".split())
+PRELUDE |= set("PartialEq PartialOrd Send Sized String Sync Vec".split())
 DERIVED = set("Clone Copy Debug Default Display Eq Error Hash Ord PartialEq PartialOrd".split())
 # Rustdoc names the module that defines an item, which may be private.
 FOREIGN = {"Receiver": "crossbeam_channel::Receiver", "Sender": "crossbeam_channel::Sender"}
@@ -48,7 +42,7 @@ STD_MODULES = {"core::sync::atomic", "std::sync::mpsc", "std::os::fd", "std::os:
 
 
 class Unnameable(Exception):
-    """The type has no public path, so a program cannot write it down either."""
+    """The type has no documented path, so a program that follows the manual does not write it down."""
 
 
 def kind(item):
@@ -102,16 +96,13 @@ def load(folder):
 
 
 class Api:
-    def __init__(self, folder, earlier_paths):
-        self.earlier_paths = earlier_paths
+    def __init__(self, folder):
         self.items, self.summaries, root = load(folder)
-        self.paths = collections.defaultdict(list)
-        self.documented = set()  # the paths that no `#[doc(hidden)]` hides
+        self.paths = collections.defaultdict(list)  # the promised paths of each item
         self.walk(root, "quorate", False)
         self.self_type = None  # what `Self` stands for
         self.self_trait = None
         self.elided = None  # the name of an elided lifetime
-        self.closed = self.closure()
 
     def exports(self, module):
         """The name and id of each public item of a module, and whether it is hidden there."""
@@ -133,12 +124,12 @@ class Api:
 
     def walk(self, module, prefix, is_in_hidden):
         for name, id, hidden in self.exports(module):
-            path, hidden = f"{prefix}::{name}", hidden or is_in_hidden
+            path = f"{prefix}::{name}"
+            hidden = (hidden or is_in_hidden) and path not in NEEDED
             if id not in self.items and self.is_ours(id):
                 sys.exit(f"{path} is defined in a crate whose JSON is missing or does not have it")
-            self.paths[id].append(path)
             if not hidden:
-                self.documented.add(path)
+                self.paths[id].append(path)
             if id in self.items and "module" in self.items[id]["inner"]:
                 self.walk(id, path, hidden)
 
@@ -164,53 +155,10 @@ class Api:
         fields = [self.items[id] for id in ids if id is not None and not is_hidden(self.items[id])]
         return fields, len(fields) == len(ids) and (form == "tuple" or not body["has_stripped_fields"])
 
-    def closure(self):
-        def mentioned(value):
-            if isinstance(value, dict):
-                if "path" in value and "id" in value:
-                    yield value["id"]
-                value = list(value.values())
-            for part in value if isinstance(value, list) else []:
-                yield from mentioned(part)
-
-        def is_root(id):
-            return any(p.removeprefix("quorate::") in ROOTS or p.startswith(ROOT_MODULES) for p in self.paths[id])
-
-        known = {path for paths in self.paths.values() for path in paths}
-        assert all(f"quorate::{root}" in known for root in ROOTS)
-        seen, left = set(), [id for id in self.paths if is_root(id)]
-        while left:
-            id = left.pop()
-            if id in seen or id not in self.paths or id not in self.items or self.name(id).startswith(INTERNAL_MODULE):
-                continue
-            seen.add(id)
-            item = self.items[id]
-            what, inner = kind(item)
-            parts = [item]
-            if what == "struct":
-                parts = self.fields(inner["kind"])[0]
-            elif what == "enum":
-                shapes = [self.items[v]["inner"]["variant"]["kind"] for v in inner["variants"]]
-                parts = [field for shape in shapes for field in self.fields(shape)[0]]
-            elif what == "trait":
-                parts += [self.items[member] for member in inner["items"]]
-            if what in ("struct", "enum") and is_root(id):
-                parts += [member for _, member in self.members(item)]
-            left += mentioned([part["inner"] for part in parts])
-        return seen
-
     def public_name(self, id):
         if id not in self.paths:
             raise Unnameable
-        # An earlier release's path comes first, so that an unchanged check is the same line.
-        return min(self.paths[id], key=lambda path: (self.rank(path), len(path), path))
-
-    def rank(self, path):
-        """0 for a path of an earlier release, 1 for a new documented one, and 2 for one that is not promised."""
-        return 0 if path in self.earlier_paths else 1 if path in self.documented else 2
-
-    def is_promised(self, id):
-        return any(self.rank(path) < 2 for path in self.paths.get(id, []))
+        return min(self.paths[id], key=lambda path: (len(path), path))
 
     def name(self, id):
         if self.is_ours(id):
@@ -220,6 +168,8 @@ class Api:
             return f"zerocopy::little_endian::{path[-1]}"
         if path[0] not in ("std", "core", "alloc"):
             return FOREIGN.get(path[-1], f"{FACADES.get(path[0], path[0])}::{path[-1]}")
+        if path[-1] in PRELUDE or path[1:] == ["result", "Result"]:
+            return path[-1]
         module = next((m for m in STD_MODULES if "::".join(path).startswith(m)), "::".join(path[:2]))
         return f"std::{module.split('::', 1)[1]}::{path[-1]}"
 
@@ -293,6 +243,12 @@ class Api:
         arguments = self.arguments(body["args"]["angle_bracketed"]) if body["args"] else ""
         return f"<{self.type(body['self_type'])} as {self.path(body['trait'])}>::{body['name']}{arguments}"
 
+    def type_if_nameable(self, type):
+        try:
+            return self.type(type)
+        except Unnameable:
+            return None
+
     def generics(self, *lists):
         """Lifetime parameters, other parameters and where predicates."""
         lifetimes, others, predicates = [], [], []
@@ -319,21 +275,25 @@ class Api:
         own = self.generics(function["generics"])
         lifetimes, others, predicates = self.generics(*[outer] * bool(outer), function["generics"])
         inputs, output = function["sig"]["inputs"], function["sig"]["output"]
-        types = [self.type(type) for _, type in inputs]
+        types = [self.type_if_nameable(type) for _, type in inputs]
         if inputs and inputs[0][0] == "self" and "borrowed_ref" in inputs[0][1] and not types[0].startswith("&'"):
             self.elided, types[0] = "'own", "&'own " + types[0][1:]
             lifetimes.append(self.elided)
-        returned = f" -> {self.type(output)}" if output else ""
+        result = output and self.type_if_nameable(output)
+        returned = f" -> {result}" if result else ""
         self.elided = None
-        if not any("&" in type or "'" in type for type in types):
+        parameters = [f"a{n}: {type}" for n, type in enumerate(types) if type]
+        arguments = [f"a{n}" if type else "any()" for n, type in enumerate(types)]
+        if not any("&" in type or "'" in type for type in parameters):
             # No argument lends the result its lifetime.
             returned = returned.replace("'_", "'static")
         header = function["header"]
         turbofish = "::" + angled(self.names(own[1])) if own[1] else ""
-        body = f"{callee}{turbofish}({', '.join(f'a{n}' for n in range(len(types)))})" + ".await" * header["is_async"]
+        body = f"{callee}{turbofish}({', '.join(arguments)})" + ".await" * header["is_async"]
+        body = f"std::mem::forget({body})" if output and not result else body
         return (
             f"{'const ' * header['is_const']}{'async ' * header['is_async']}fn f{angled(lifetimes + others + list(extra))}"
-            f"({', '.join(f'a{n}: {type}' for n, type in enumerate(types))}){returned}"
+            f"({', '.join(parameters)}){returned}"
             f"{' where ' * bool(predicates)}{', '.join(predicates)} "
             + (f"{{ unsafe {{ {body} }} }}" if header["is_unsafe"] else f"{{ {body} }}")
         )
@@ -356,50 +316,59 @@ class Api:
         return f"fn f{angled(lifetimes + others)}(v: {self.self_type}){where} {{ {body()} }}"
 
     def field_type(self, field, value):
-        type = field["inner"]["struct_field"]
-        if "array" in type and self.self_type.startswith(INTERNAL_MODULE):
-            type = {"slice": type["array"]["type"]}
-        return f"let _: &{self.type(type)} = &{value};"
+        return f"let _: &{self.type_if_nameable(field['inner']['struct_field']) or '_'} = &{value};"
 
     def variant(self, id, variant):
-        fields, _ = self.fields(variant["inner"]["variant"]["kind"])
+        fields, all_public = self.fields(variant["inner"]["variant"]["kind"])
+        rest = "" if all_public and "non_exhaustive" not in variant["attrs"] else ".."
         bound = "".join(f"{field['name']}: a{n}, " for n, field in enumerate(fields))
         types = " ".join(self.field_type(field, f"a{n}") for n, field in enumerate(fields))
-        return f"if let {self.name(id)}::{variant['name']} {{ {bound}.. }} = v {{ {types} }}"
+        pattern = f"{self.name(id)}::{variant['name']} {{ {bound}{rest} }}"
+        return f"{pattern} => {{ {types} }}" if fields else f"{pattern} => {{}}"
 
     def literal(self, path, shape):
         return f"{path} {{ {', '.join(field['name'] + ': any()' for field in self.fields(shape)[0])} }}"
 
-    def pattern(self, name, variant):
-        path = f"{name}::{variant['name']}"
-        if "non_exhaustive" in variant["attrs"]:
-            return f"{path} {{ .. }}"
-        return self.literal(path, variant["inner"]["variant"]["kind"]).replace("any()", "_")
+    def fields_and_literal(self, id, shape):
+        fields, all_public = self.fields(shape)
+        checks = [self.field_type(field, f"v.{field['name']}") for field in fields]
+        if all_public and "non_exhaustive" not in self.items[id]["attrs"]:
+            checks.append(f"let _ = [v, {self.literal(self.name(id), shape)}];")
+        return " ".join(checks)
+
+    def match(self, id, variants):
+        """Has no wildcard unless the enum says that it may grow."""
+        arms = [self.variant(id, variant) for variant in variants if not is_hidden(variant)]
+        is_open = len(arms) < len(variants) or "non_exhaustive" in self.items[id]["attrs"]
+        return f"match v {{ {' '.join(arms + ['_ => {}'] * is_open)} }}"
+
+    def constants(self, impl, members):
+        """The associated constants that have the type of their owner."""
+        owner = self.type(impl["for"])
+        return f"fn f() {{ type T = {owner}; let _: &[T] = &[{', '.join('T::' + member['name'] for member in members)}]; }}"
 
     def data_type(self, id):
-        item, name = self.items[id], self.name(id)
+        item = self.items[id]
         what, inner = kind(item)
-        closed = id in self.closed and "non_exhaustive" not in item["attrs"]
-        if what == "struct":
-            fields, all_public = self.fields(inner["kind"])
-            for field in fields:
-                yield lambda: self.on_value(id, lambda: self.field_type(field, f"v.{field['name']}"))
-            if closed and all_public:
-                yield lambda: self.on_value(id, lambda: f"let _ = [v, {self.literal(name, inner['kind'])}];")
-        else:
-            variants = [self.items[variant] for variant in inner["variants"]]
-            for variant in variants:
-                if not is_hidden(variant):
-                    yield lambda: self.on_value(id, lambda: self.variant(id, variant))
-            arms = [self.pattern(name, variant) for variant in variants]
-            if closed and arms:
-                yield lambda: self.on_value(id, lambda: f"match v {{ {' | '.join(arms)} => {{}} }}")
-        for impl, member in self.members(item):
-            yield lambda: self.member(impl, member)
+        # A program only names these, and uses their traits.
+        is_opaque = self.name(id) in NEEDED
+        if what == "enum":
+            yield lambda: self.on_value(id, lambda: self.match(id, [self.items[one] for one in inner["variants"]]))
+        elif any(self.fields(inner["kind"])) and not is_opaque:
+            yield lambda: self.on_value(id, lambda: self.fields_and_literal(id, inner["kind"]))
+        constants = []
+        for impl, member in [] if is_opaque else self.members(item):
+            type = member["inner"].get("assoc_const", {}).get("type")
+            if type in ({"generic": "Self"}, impl["for"]) and not inner["generics"]["params"]:
+                constants.append(member)
+            else:
+                yield lambda: self.member(impl, member)
+        if constants:
+            yield lambda: self.constants(impl, constants)
         if not any("type" in parameter["kind"] for parameter in inner["generics"]["params"]):
-            wanted = DERIVED | ({"Send", "Sync"} if id in self.closed else set())
+            wanted = DERIVED | {"Send", "Sync"}
             traits = [impl["trait"] for impl in self.impls(item) if impl["trait"] and not impl["is_negative"]]
-            traits = [t for t in traits if t["path"].split("::")[-1] in wanted or self.is_promised(t["id"])]
+            traits = [t for t in traits if t["path"].split("::")[-1] in wanted or t["id"] in self.paths]
             traits = sorted({self.name(t["id"]) for t in traits if not t["args"]})
             if traits:
                 yield lambda: self.on_value(id, lambda: f"fn is(_: impl {' + '.join(traits)}) {{}} is(v);")
@@ -457,34 +426,32 @@ class Api:
             yield lambda: f"const C: {self.type(inner['type'])} = {self.name(id)};"
 
     def lines(self):
-        for id in sorted(self.paths, key=self.public_name):
-            paths = sorted(self.documented.intersection(self.paths[id]))
+        modules = collections.defaultdict(set)
+        for paths in self.paths.values():
             for path in paths:
-                yield f"const _: () = {{ use {path}; }};"
-            for check in self.checks(id) if paths else []:
+                module, _, name = path.rpartition("::")
+                modules[module].add(name)
+        for module, names in sorted(modules.items()):
+            yield f"const _: () = {{ use {module}::{{{', '.join(sorted(names))}}}; }};"
+        for id in sorted(self.paths, key=self.public_name):
+            checks = []
+            for check in self.checks(id):
                 self.self_type = self.elided = None
                 try:
-                    yield f"const _: () = {{ {check()} }};"
+                    checks.append(f"{{ {check()} }}")
                 except Unnameable:
-                    print(f"left out one check of {self.name(id)}: a type has no public path", file=sys.stderr)
+                    print(f"left out one check of {self.name(id)}: a type has no documented path", file=sys.stderr)
+            if checks:
+                yield f"const _: () = {{ {' '.join(checks)} }};"
 
 
 def main():
     gc.disable()  # it would scan the millions of loaded objects again and again
-    earlier = set()
-    for file in sys.argv[3:]:
-        with open(file, encoding="utf-8") as text:
-            earlier.update(text.read().splitlines())
-    earlier_paths = {path for line in earlier for path in re.findall(r"\{ use (\S+); \}", line)}
-    apis = [Api(folder, earlier_paths) for folder in sys.argv[1:3]]
-    if missing := earlier_paths.difference(*(paths for api in apis for paths in api.paths.values())):
-        sys.exit(f"paths of earlier releases were not found: {', '.join(sorted(missing))}")
-    default, full = (dict.fromkeys(api.lines()) for api in apis)
-    lines = [line if line in full else f"#[cfg(not(any({OPTIONAL})))] {line}" for line in default if line not in earlier]
-    earlier_checks = {line[line.find("const _") :] for line in earlier}
-    lines += [f"#[cfg(all({OPTIONAL}))] {line}" for line in full if line not in default and line not in earlier_checks]
-    print("// Written by generate.py. Never edit this file: if it does not compile, restore the API.")
-    print("\n".join(line for line in lines if line not in earlier))
+    api = Api(sys.argv[1])
+    if missing := NEEDED.difference(*api.paths.values()):
+        sys.exit(f"these paths were not found: {', '.join(sorted(missing))}")
+    print("// Written by api/generate.py. Never edit this file: if it does not compile, restore the API.")
+    print("\n".join(api.lines()))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-// Takes over a session, and repeats the call for as long as its status satisfies the macro REPEATS.
+// Takes over a session, and repeats the call with the loop of the manual.
 #include <quorate.h>
 #include <stdio.h>
 
@@ -15,6 +15,6 @@ int main(int count, char **arguments) {
         status = quorate_shared_take_over(config, arguments[2], &client, &takeover);
         printf("%d\n", status);
         fflush(stdout);
-    } while ((REPEATS) && --attempts > 0);
+    } while ((status == QUORATE_UNAVAILABLE || status == QUORATE_UNKNOWN) && --attempts > 0);
     return status != QUORATE_OK;
 }

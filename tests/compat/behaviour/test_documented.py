@@ -1,4 +1,4 @@
-"""Set-ups that a release's manual describes, but that its own scenarios do not cover. Run them with .ci/java-test."""
+"""Set-ups that the last release's manual describes, but that its own scenarios do not cover. Run them with .ci/java-test."""
 
 import json
 import os
@@ -30,7 +30,7 @@ def upgraded_cluster(folder, fixture):
     """Restores the backup of a release's echo service, finalizes the upgrade, and yields a client's settings."""
     subprocess.run(["tar", "--no-same-owner", "-xf", ROOT / "tests/compat/fixtures" / fixture], cwd=folder, check=True)
     settings = (folder / "node-0.toml").read_text()
-    run(folder, "restore", "--from=backup", "--as-new-group", re.search(r'^id = "(\w+)"', settings, re.M)[1])
+    run(folder, "recover", "--from=backup", "--as-new-cluster", "--yes")
     # Whoever listens on this port owns the fixture's addresses, as in stored/mod.rs.
     lock = socket.create_server((re.search(r"127\.0\.\d+\.\d+", settings)[0], 9099))
     with lock, subprocess.Popen([QUORATE, "node", "--config=node-0.toml", "--set=threads.idle=park"], cwd=folder) as node:
@@ -71,18 +71,9 @@ def test_stock_program_checks_the_file_of_another_service(tmp_path):
     run(tmp_path / "ledger", "config", "check")
 
 
-@pytest.mark.parametrize(
-    ("repeats", "exit_code"),
-    [
-        # docs/reference/compatibility.md lists this loop as an exception to the promise.
-        pytest.param("status == QUORATE_UNAVAILABLE", 1, id="0.1.4"),
-        pytest.param("status == QUORATE_UNKNOWN", 0, id="0.1.5"),
-        pytest.param("status == QUORATE_UNAVAILABLE || status == QUORATE_UNKNOWN", 0, id="any"),
-    ],
-)
-def test_documented_loop_repeats_a_takeover_that_timed_out(tmp_path, repeats, exit_code):
+def test_documented_loop_repeats_a_takeover_that_timed_out(tmp_path):
     drivers = os.environ["QUORATE_DRIVERS"]
-    flags = ["-Wall", "-Wextra", "-Werror", f"-DREPEATS={repeats}", f"-I{ROOT}/tools/clients/include"]
+    flags = ["-Wall", "-Wextra", "-Werror", f"-I{ROOT}/tools/clients/include"]
     linked = [Path(__file__).with_name("retry_takeover.c"), f"{drivers}/libquorate.so.0", f"-Wl,-rpath,{drivers}"]
     subprocess.run(["cc", *flags, *linked, "-o", tmp_path / "retry"], check=True)
     # The leader must outlast the followers' silence, or the next attempt would not be sent.
@@ -99,4 +90,4 @@ def test_documented_loop_repeats_a_takeover_that_timed_out(tmp_path, repeats, ex
             standby.communicate()
         primary.close()
         assert first_status != 0
-        assert standby.returncode == exit_code
+        assert standby.returncode == 0

@@ -16,8 +16,6 @@ ROOT = Path(__file__).resolve().parents[3]
 SCENARIOS = "tools/clients/scenarios"
 SOURCES = [SCENARIOS, "tools/clients/bench/cluster.py"]
 DEADLINE_S = 1800
-# The released Rust driver names inner crates, which the compatibility promise does not cover.
-FORMER_NAMES = {"quorate_sdk": ["quorate_host"]}
 
 
 def listed(name):
@@ -34,8 +32,7 @@ def rust_libraries():
     for message in map(json.loads, run(*build, "--message-format=json").splitlines()):
         for file in map(Path, message.get("filenames", [])):
             if file.suffix == ".rlib":
-                name = message["target"]["name"]
-                yield from (f"--extern={alias}={file}" for alias in [name, *FORMER_NAMES.get(name, [])])
+                yield f"--extern={message['target']['name']}={file}"
                 yield f"-Ldependency={file.parent}"
 
 
@@ -50,7 +47,7 @@ def build_drivers(release, drivers):
 
 
 def test_released_scenarios_differ_only_by_listed_corrections(tmp_path_factory):
-    commit = os.environ.get("QUORATE_RELEASE", listed("releases.txt")[-1])
+    commit = os.environ.get("QUORATE_RELEASE", listed("last-release/commit.txt")[0])
     corrections = [line.split(maxsplit=2) for line in listed("corrections.txt")]
     corrected = {name for release, name, _reason in corrections if release == commit and name.startswith("test_")}
     if not corrected and not run("git", "diff", "--name-only", commit, "--", *SOURCES):

@@ -1,10 +1,10 @@
-//! A cluster that an earlier release has written waits for its operator to finalize the upgrade.
+//! A cluster that an earlier release has written serves at feature level 9, and waits for its operator to finalize the upgrade.
 
 use std::fs;
 
 use quorate::Engine;
 use quorate::admin::UpgradeState;
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::service::BuiltIn;
 use serde_json::{Value, json};
 
@@ -13,10 +13,10 @@ use crate::group::{Group, PATIENCE, err};
 
 const RELEASE: &str = "64d6fc3b";
 
-fn wait_for_state(group: &mut Group, state: &str, packs_runs: u64) {
-    group.wait_until(&format!("the upgrade is {state}"), |statuses| {
+fn wait_for_state(group: &mut Group, state: &str, level: u64) {
+    group.wait_until(&format!("the upgrade is {state} at feature level {level}"), |statuses| {
         let has = |status: &Value| {
-            status["upgrade"]["state"] == state && status["words"]["packs_runs"] == packs_runs
+            status["upgrade"]["state"] == state && status["words"]["feature_level"] == level
         };
         statuses.iter().all(has)
     });
@@ -24,7 +24,7 @@ fn wait_for_state(group: &mut Group, state: &str, packs_runs: u64) {
 
 fn restored() -> Fixture {
     let fixture = Fixture::unpack(RELEASE, "backup", &["node-0.toml"]);
-    fixture.restore_as_new_group();
+    fixture.restore_as_new_cluster();
     fixture
 }
 
@@ -33,14 +33,11 @@ fn cluster_waits_for_the_operator_and_for_every_member() {
     let files = ["node-0.toml", "node-1.toml", "node-2.toml"];
     let mut fixture = Fixture::unpack(RELEASE, "cluster", &files).start();
     let group = &mut fixture.group;
-    wait_for_state(group, "not_finalized", 0);
+    wait_for_state(group, "not_finalized", 9);
     assert!(succeeded(&group.run(1, "status", &[])).contains("\nupgrade      not finalized"));
     let text = succeeded(&group.run(1, "upgrade status", &[]));
-    assert!(text.starts_with("upgrade not finalized: feature level 4 of 10\n"), "{text}");
-    assert!(
-        text.contains("packing of commands") && text.contains("Run `quorate upgrade"),
-        "{text}"
-    );
+    assert!(text.starts_with("upgrade not finalized: feature level 9 of 10\n"), "{text}");
+    assert!(text.contains("kill switch") && text.contains("Run `quorate upgrade"), "{text}");
 
     // An emptied node that then leads must not take the cluster for a new one.
     group.lead(1);
@@ -53,11 +50,11 @@ fn cluster_waits_for_the_operator_and_for_every_member() {
     group.start_node(0);
     group.wait_until("all vote", |statuses| statuses.iter().all(|it| it["standing"] == "voter"));
     group.lead(0);
-    wait_for_state(group, "not_finalized", 0);
+    wait_for_state(group, "not_finalized", 9);
 
     let status = last_json(&succeeded(&group.run(2, "upgrade finalize", &["--json"])));
     assert_eq!((&status["state"], &status["feature_level"]), (&json!("finalized"), &json!(10)));
-    wait_for_state(group, "finalized", 1);
+    wait_for_state(group, "finalized", 10);
     assert!(group.events(0).contains(r#""order":"upgrade-finalize""#), "the command is audited");
     for node in 0..3 {
         let events = group.events(node);
@@ -77,23 +74,9 @@ fn restored_backup_is_not_finalized_unless_the_setting_says_so() {
         group.start_node_with(0, &[&listen, &format!("node.auto_finalize={setting}")]);
         group.wait_until("it leads", |statuses| statuses[0]["role"] == "leader");
         group.settle();
-        wait_for_state(group, state, 1 - pending);
+        wait_for_state(group, state, 10 - pending);
         let page = get(&address, "/metrics");
         assert!(page.contains(&format!("\nquorate_upgrade_pending {pending}\n")), "{page}");
-        group.stop(0);
-    }
-}
-
-#[test]
-fn status_promises_packing_only_if_the_setting_allows_it() {
-    let mut fixture = restored();
-    let group = &mut fixture.group;
-    for packs in [true, false] {
-        group.start_node_with(0, &[&format!("node.pack_runs={packs}")]);
-        wait_for_state(group, "not_finalized", 0);
-        let text = succeeded(&group.run(0, "upgrade status", &[]));
-        assert!(text.contains("a resent command"), "{text}");
-        assert_eq!(text.contains("packing of commands"), packs, "{text}");
         group.stop(0);
     }
 }
@@ -103,12 +86,9 @@ fn engine_finalizes_an_upgrade() {
     let fixture = restored();
     let node = &fixture.group.nodes[0];
     let service = BuiltIn::new(node.settings.group.service, node.settings.group.book);
-    let engine = Engine::node_of(Layers::new().file(&node.file)).open(service).unwrap();
+    let engine = Engine::node_of(ConfigBuilder::new().file(&node.file)).open(service).unwrap();
     let before = engine.upgrade_status().unwrap();
     assert!(before.state != UpgradeState::Finalized && !before.enables.is_empty(), "{before:?}");
-    for feature in ["takeover", "rotate", "raising a limit", "FIX"] {
-        assert!(before.enables.iter().any(|text| text.contains(feature)), "{before:?}");
-    }
     assert_eq!(before.members[0].release.as_deref(), Some(env!("CARGO_PKG_VERSION")));
     let after = engine.finalize_upgrade(PATIENCE).unwrap();
     assert_eq!((after.state, after.feature_level), (UpgradeState::Finalized, 10));
@@ -116,32 +96,25 @@ fn engine_finalizes_an_upgrade() {
 }
 
 #[test]
-fn limit_rises_only_after_the_upgrade_is_finalized() {
+fn features_of_level_9_need_no_finalizing() {
     let mut fixture = restored();
     let group = &mut fixture.group;
     group.start_node_with(0, &["capacity.sessions_max=16384"]);
-    group.wait_until("the node leads", |all| all[0]["role"] == "leader");
-    let refused = err(&group.run(0, "set", &["sessions_max", "16384"]));
-    assert!(refused.contains("needs a finalized upgrade (feature level 5)"), "{refused}");
-    succeeded(&group.run(0, "upgrade finalize", &[]));
+    wait_for_state(group, "not_finalized", 9);
     assert_eq!(succeeded(&group.run(0, "set", &["sessions_max", "16384"])), "sessions_max 16384\n");
 }
 
 #[test]
 fn cluster_that_an_earlier_release_has_finalized_waits_for_the_operator_again() {
     let mut fixture = Fixture::unpack("9e3cac74", "backup-4", &["node-0.toml"]);
-    fixture.restore_as_new_group();
+    fixture.restore_as_new_cluster();
     let group = &mut fixture.group;
     fs::write(group.data(0).join("needs-newer-quorate-finalizing-level-5"), "").unwrap();
     group.start_node(0);
-    group.wait_until("the node leads", |all| all[0]["role"] == "leader");
-    for (name, level, format) in [("before", 5, 4), ("after", 10, 9)] {
+    wait_for_state(group, "not_finalized", 9);
+    for (name, level, format) in [("before", 9, 8), ("after", 10, 9)] {
         let text = succeeded(&group.run(0, "upgrade status", &[]));
         assert!(text.contains(&format!("feature level {level} of 10")), "{text}");
-        assert!(
-            text.contains("strict order") == (level == 5) && !text.contains("FIX schedules"),
-            "{text}"
-        );
         succeeded(&group.run(0, "snapshot", &[]));
         let to = group.path().join(name);
         succeeded(&group.run(0, "backup", &["--to", to.to_str().unwrap()]));
@@ -156,7 +129,7 @@ fn cluster_that_an_earlier_release_has_finalized_waits_for_the_operator_again() 
 #[test]
 fn new_cluster_has_nothing_to_finalize() {
     let mut group = Group::start(1, "echo", &[]);
-    wait_for_state(&mut group, "finalized", 1);
+    wait_for_state(&mut group, "finalized", 10);
     let printed = succeeded(&group.run(0, "upgrade finalize", &[]));
     assert_eq!(printed, "upgrade finalized: feature level 10 of 10\n");
     assert_eq!(group.events_with(0, "Q-1316"), 0);

@@ -1,6 +1,7 @@
 //! The files that each release wrote (see `write-fixtures.sh`) open with the state that it reported.
 
 mod finalize;
+mod levels;
 mod release_0_1_0;
 mod release_0_1_1;
 mod release_0_1_2;
@@ -9,6 +10,7 @@ mod release_0_1_4;
 mod release_0_1_5;
 mod release_0_1_6;
 mod release_0_1_7;
+mod release_0_1_8;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -23,6 +25,7 @@ use serde_json::Value;
 use crate::group::polling::every_ms;
 use crate::group::{Folder, Group, PATIENCE, err, out, quorate, quorate_at};
 
+const LEVEL_MARKER: &str = "needs-newer-quorate-feature-level-";
 const CLUSTER: [&str; 3] = ["node-0.toml", "node-1.toml", "node-2.toml"];
 
 /// A program that is killed when the test ends.
@@ -46,22 +49,9 @@ struct Fixture {
 
 impl Fixture {
     fn unpack(release: &str, name: &str, files: &[&str]) -> Self {
-        let folder = Folder::new();
-        let archive =
-            format!("{}/tests/compat/fixtures/{release}/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-        let mut tar = Command::new("tar");
-        tar.args(["--extract", "--no-same-owner", "--file", &archive]).current_dir(folder.path());
-        succeeded(&tar.output().unwrap());
-        let group = Group::of_files(folder, files);
+        let group = Group::of_files(unpack(release, name), files);
         (0..files.len()).for_each(|node| forget_creation_time(group.data(node)));
-        let feature_level = match release {
-            release_0_1_7::RELEASE => 9,
-            release_0_1_6::RELEASE => 8,
-            release_0_1_5::RELEASE => 7,
-            release_0_1_4::RELEASE => 6,
-            release_0_1_3::RELEASE => 5,
-            _ => 4,
-        };
+        let feature_level = if release == release_0_1_8::RELEASE { 10 } else { 9 };
         let mut lock = group.nodes[0].settings.members[0].data;
         lock.set_port(lock.port() - 1);
         let deadline = Instant::now() + PATIENCE;
@@ -102,11 +92,10 @@ impl Fixture {
     }
 
     /// Restores the fixture's backup into its only node.
-    fn restore_as_new_group(&self) {
-        let id = format!("{:016x}", self.group.nodes[0].settings.group.id.0);
+    fn restore_as_new_cluster(&self) {
         let backup = self.group.path().join("backup");
-        let flags = ["--from", backup.to_str().unwrap(), "--as-new-group", &id];
-        succeeded(&self.group.run(0, "restore", &flags));
+        let flags = ["--from", backup.to_str().unwrap(), "--as-new-cluster", "--yes"];
+        succeeded(&self.group.run(0, "recover", &flags));
     }
 
     /// Checks that `directory` is undamaged and replays to the recorded state, up to the recorded entry.
@@ -148,7 +137,8 @@ impl Fixture {
     }
 
     /// Checks the versions of a new state image and backup manifest, before and after finalizing.
-    fn assert_formats_stay_until_finalized(mut self, image: u8, format: u32) {
+    fn assert_formats_stay_until_finalized(mut self) {
+        let (image, format) = if self.feature_level == 9 { (14, 8) } else { (15, 9) };
         for (name, image, format) in [("before", image, format), ("after", 15, 9)] {
             self.stdout("snapshot --config node-0.toml");
             self.stdout(&format!("backup --config node-0.toml --to {name}"));
@@ -165,12 +155,21 @@ impl Fixture {
     fn start(mut self) -> Self {
         self.group = self.group.start_all();
         assert_eq!(self.send(&["--query"], &self.expected("query")), self.expected("answer"));
+        self.wait_for_level();
+        self.group.settle();
+        self
+    }
+
+    /// Waits until every node is at the expected level, and has the file that keeps older releases out of it.
+    fn wait_for_level(&mut self) {
         let level = self.feature_level;
         self.group.wait_until(&format!("the cluster is at feature level {level}"), |statuses| {
             statuses.iter().all(|status| status["words"]["feature_level"] == level)
         });
-        self.group.settle();
-        self
+        for node in 0..self.group.nodes.len() {
+            let marker = self.group.data(node).join(format!("{LEVEL_MARKER}{level}"));
+            self.group.wait("the marker is stored", || marker.exists());
+        }
     }
 
     fn send(&self, flags: &[&str], line: &str) -> String {
@@ -246,6 +245,12 @@ impl Fixture {
             }
         }
     }
+}
+
+fn unpack(release: &str, name: &str) -> Folder {
+    let folder = Folder::new();
+    crate::releases::unpack_fixture(release, name, folder.path());
+    folder
 }
 
 /// Checks that the session files of a release get the replies to their applied commands.

@@ -44,7 +44,7 @@ fn stopped_sequencer_node_opens() {
 fn backup_restores_as_a_new_group() {
     let fixture = Fixture::unpack(RELEASE, "backup", &["node-0.toml"]);
     fixture.assert_replays("backup");
-    fixture.restore_as_new_group();
+    fixture.restore_as_new_cluster();
     let mut fixture = fixture.start();
     fixture.assert_reports("location", &["list", "--json"], "locations.json");
     fixture.commit_and_stop("new buy 5 @ 103 id 9000\n");

@@ -8,7 +8,7 @@ mod ledger;
 use std::fs::{self, File};
 
 use quorate::client::{ClientConfig, ClientError};
-use quorate::config::Layers;
+use quorate::config::ConfigBuilder;
 use quorate::frame::crc::crc32c;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::runtime::state_limits;
@@ -27,7 +27,8 @@ const RELEASE: &str = "64d6fc3b";
 
 impl Fixture {
     fn open_ledger(&self) -> Result<Engine, EngineError> {
-        Engine::node_of(Layers::new().file(&self.group.nodes[0].file)).open(Ledger::default())
+        Engine::node_of(ConfigBuilder::new().file(&self.group.nodes[0].file))
+            .open(Ledger::default())
     }
 }
 
@@ -113,7 +114,7 @@ fn client_credential_and_operator_files_work_unless_revoked() {
 fn backup_restores_with_identities_module_settings_and_its_last_messages() {
     let fixture = Fixture::unpack(RELEASE, "backup", &["node-0.toml"]);
     fixture.assert_replays("backup");
-    fixture.restore_as_new_group();
+    fixture.restore_as_new_cluster();
     let mut fixture = fixture.start();
     fixture.assert_reports("location", &["module", "show", "rules", "--json"], "module.json");
     let mut identities = last_json(&fixture.expected("identities.json"));
@@ -205,6 +206,7 @@ fn stored_replay_hashes_are_checked() {
     const SLOT_BYTES: usize = 64;
     const STATE_HASH_AT: usize = 24;
     const CRC_AT: usize = 60;
+    crate::group::allow_errors!(REPLAY_MISMATCH);
 
     let fixture = Fixture::unpack(RELEASE, "ledger", &["node-0.toml"]);
     let last = last_json(&fixture.expected("node-0.json"))["sequence"].as_u64().unwrap();

@@ -135,7 +135,7 @@ fn backups_of_versions_2_and_3_restore_with_their_streams() {
         let manifest = fixture.file("backup/backup.manifest");
         assert!(manifest.starts_with(&format!("quorate backup {version}\n")));
         fixture.assert_replays("backup");
-        fixture.restore_as_new_group();
+        fixture.restore_as_new_cluster();
         let mut fixture = fixture.start();
         let mut recorded = json_lines(&fixture.expected("market.jsonl"));
         for message in &mut recorded {
@@ -212,6 +212,7 @@ mod fix {
 
         EXCHANGE.start_node(&mut fixture.group, 0);
         fixture.group.wait_until("the node leads", |statuses| statuses[0]["quorum"] == true);
+        fixture.wait_for_level();
         let mut gateway = EXCHANGE.command();
         gateway.args(["fix-gateway", "--config", "fix.toml", "--listen", "127.0.0.1:0"]);
         gateway.args(["--metrics", "127.0.0.1:0"]);

@@ -8,7 +8,7 @@ use quorate::log::{LogReader, ReadOptions};
 use super::{CLUSTER, Fixture, assert_lines, assert_sessions_resume, json_lines, succeeded};
 use crate::group::PATIENCE;
 
-pub(super) const RELEASE: &str = "9e3cac74";
+const RELEASE: &str = "9e3cac74";
 const DIRECTORIES: [&str; 3] = ["node-0", "node-1", "node-2"];
 
 fn assert_limits_are_raised(fixture: &Fixture) {
@@ -76,7 +76,7 @@ fn backup_of_version_4_restores_with_its_limits_and_streams() {
     let fixture = Fixture::unpack(RELEASE, "backup-4", &["node-0.toml"]);
     assert!(fixture.read("backup/backup.manifest").starts_with("quorate backup 4\n"));
     fixture.assert_replays("backup");
-    fixture.restore_as_new_group();
+    fixture.restore_as_new_cluster();
     let mut fixture = fixture.start();
     assert_limits_are_raised(&fixture);
     let mut recorded = json_lines(&fixture.expected("market.jsonl"));
@@ -138,6 +138,7 @@ pub(super) mod fix {
         let address = fixture.group.free_address();
         fixture.group.start_node_as(0, EXCHANGE.command(), &[&format!("http.listen={address}")]);
         fixture.group.wait_until("the node leads", |statuses| statuses[0]["quorum"] == true);
+        fixture.wait_for_level();
         // The list follows the log with a delay. The last change is the fourth command for carol.
         let list = "fix list --json --config node-0.toml";
         fixture.wait_for_output(list, r#""revision":4"#);

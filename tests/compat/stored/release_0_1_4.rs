@@ -5,9 +5,9 @@ use std::fs;
 use super::{CLUSTER, Fixture, assert_lines, get, json_lines, succeeded};
 use crate::interfaces::{assert_none, metrics, missing};
 
-pub(super) const RELEASE: &str = "801528a2";
+const RELEASE: &str = "801528a2";
 
-/// Opens the `echo` fixture at level 6, after the switch to the newest level, and from a snapshot of that level.
+/// Opens the `echo` fixture at level 9, after the switch to the newest level, and from a snapshot of that level.
 fn check_echo_at_each_stage(check: impl Fn(&Fixture)) {
     for steps in [&[][..], &["upgrade finalize"], &["upgrade finalize", "snapshot"]] {
         let mut fixture = Fixture::unpack(RELEASE, "echo", &["node-0.toml"]).start();
@@ -52,22 +52,22 @@ fn long_command_that_is_resent_with_another_byte_is_refused_before_and_after_fin
 }
 
 #[test]
-fn backup_of_version_5_restores_and_keeps_its_formats_until_it_is_finalized() {
+fn backup_of_version_5_restores_and_writes_the_formats_of_level_9_until_it_is_finalized() {
     let fixture = Fixture::unpack(RELEASE, "backup-5", &["node-0.toml"]);
     assert!(fixture.read("backup/backup.manifest").starts_with("quorate backup 5\n"));
     fixture.assert_replays("backup");
-    fixture.restore_as_new_group();
+    fixture.restore_as_new_cluster();
     // A cluster that release 0.1.4 has finalized has this file.
     fs::write(fixture.group.data(0).join("needs-newer-quorate-finalizing-level-6"), "").unwrap();
     let fixture = fixture.start();
     let status = fixture.stdout("upgrade status --config node-0.toml");
-    assert!(status.starts_with("upgrade not finalized: feature level 6 "), "{status}");
-    assert!(!status.contains("strict order"), "{status}");
-    fixture.assert_formats_stay_until_finalized(11, 5);
+    assert!(status.starts_with("upgrade not finalized: feature level 9 "), "{status}");
+    fixture.assert_formats_stay_until_finalized();
 }
 
 #[test]
 fn cluster_remembers_its_subscriber_and_its_restored_point() {
+    crate::group::allow_forked_histories();
     let mut fixture = Fixture::unpack(RELEASE, "cluster", &CLUSTER);
     for directory in ["node-0", "node-1", "node-2"] {
         fixture.assert_replays(directory);
@@ -119,6 +119,7 @@ pub(super) mod examples {
         let mut fixture = Fixture::unpack(release, "router", &["node-0.toml"]);
         fixture.assert_example_replays(router);
         router.start_node(&mut fixture.group, 0);
+        fixture.wait_for_level();
         let query = ["send", "--query", "--timeout", "40"];
         let answer = router.ok(&fixture.group, 0, &query, &fixture.expected("query"));
         assert_eq!(answer, fixture.expected("answer"));

@@ -3,14 +3,14 @@
 use std::fs;
 
 use quorate::Client;
-use quorate::client::{ClientConfig, PolledClient, Refusal};
+use quorate::client::ClientConfig;
 
 use super::Fixture;
 use crate::group::{PATIENCE, err};
 
-pub(super) const RELEASE: &str = "0876a41c";
+const RELEASE: &str = "0876a41c";
 
-/// Opens a fixture at level 7, and from a snapshot of the newest level.
+/// Opens a fixture at level 9, and from a snapshot of the newest level.
 fn check_before_and_after_finalizing(name: &str, check: impl Fn(&Fixture)) {
     for finalizes in [false, true] {
         let mut fixture = Fixture::unpack(RELEASE, name, &["node-0.toml"]).start();
@@ -39,18 +39,12 @@ fn resent_commands_get_their_stored_replies() {
 }
 
 #[test]
-fn connected_clients_can_use_a_deadline_as_soon_as_finalizing_returns() {
+fn clients_can_use_a_deadline_without_finalizing() {
     let fixture = Fixture::unpack(RELEASE, "names", &["node-0.toml"]).start();
     let mut config = ClientConfig::load(fixture.group.path().join("client.toml")).unwrap();
     config.timeout = PATIENCE;
     config.max_age = Some(PATIENCE);
-    let mut polled = PolledClient::new(&config).unwrap();
-    assert!(polled.wait_until_open(PATIENCE).unwrap());
     let shared: Client = Client::connect_with(config).wait().unwrap();
-    assert_eq!(polled.send(b"early"), Err(Refusal::NO_DEADLINES));
-    assert!(shared.execute(b"early").wait().is_err());
-    fixture.stdout("upgrade finalize --config node-0.toml");
-    polled.send(b"order").unwrap();
     shared.execute(b"order").wait().unwrap();
 }
 
@@ -67,14 +61,14 @@ fn expired_names_keep_their_last_numbers() {
 }
 
 #[test]
-fn backup_of_version_6_restores_and_keeps_its_formats_until_it_is_finalized() {
+fn backup_of_version_6_restores_and_writes_the_formats_of_level_9_until_it_is_finalized() {
     let fixture = Fixture::unpack(RELEASE, "backup-6", &["node-0.toml"]);
     assert!(fixture.read("backup/backup.manifest").starts_with("quorate backup 6\n"));
     fixture.assert_replays("backup");
-    fixture.restore_as_new_group();
+    fixture.restore_as_new_cluster();
     // A cluster that release 0.1.5 has finalized has this file.
     fs::write(fixture.group.data(0).join("needs-newer-quorate-finalizing-level-7"), "").unwrap();
-    fixture.start().assert_formats_stay_until_finalized(12, 6);
+    fixture.start().assert_formats_stay_until_finalized();
 }
 
 #[cfg(feature = "fix")]
@@ -107,6 +101,7 @@ pub(super) mod examples {
         let mut node = payouts.command();
         node.env("BANK", fixture.group.free_address());
         fixture.group.start_node_as(0, node, &[]);
+        fixture.wait_for_level();
         let query = ["send", "--query", "--timeout", "40"];
         let answer = payouts.ok(&fixture.group, 0, &query, &fixture.expected("query"));
         assert_eq!(answer, fixture.expected("answer"));

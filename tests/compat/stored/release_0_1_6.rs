@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{CLUSTER, Fixture, assert_contains, assert_lines, json_lines, last_json, succeeded};
 use crate::group::PATIENCE;
 
-pub(super) const RELEASE: &str = "5247e530";
+const RELEASE: &str = "5247e530";
 
 /// The JSON lines that `quorate-log` prints.
 fn log_lines(fixture: &Fixture, arguments: &str) -> Vec<Value> {
@@ -29,12 +29,12 @@ fn resent_commands_get_their_stored_replies() {
 }
 
 #[test]
-fn backup_of_version_7_restores_and_keeps_its_formats_until_it_is_finalized() {
+fn backup_of_version_7_restores_and_writes_the_formats_of_level_9_until_it_is_finalized() {
     let fixture = Fixture::unpack(RELEASE, "backup-7", &["node-0.toml"]);
     assert!(fixture.read("backup/backup.manifest").starts_with("quorate backup 7\n"));
     fixture.assert_replays("backup");
-    fixture.restore_as_new_group();
-    fixture.start().assert_formats_stay_until_finalized(13, 7);
+    fixture.restore_as_new_cluster();
+    fixture.start().assert_formats_stay_until_finalized();
 }
 
 #[test]

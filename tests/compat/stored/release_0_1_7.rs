@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use super::{Fixture, Process, last_json};
 use crate::group::polling::eventually;
 
-pub(super) const RELEASE: &str = "4e8f9c9e";
+const RELEASE: &str = "4e8f9c9e";
 
 #[test]
 fn resent_commands_get_their_stored_replies() {
@@ -21,8 +21,8 @@ fn backup_of_version_8_restores_and_keeps_its_formats_until_it_is_finalized() {
     let fixture = Fixture::unpack(RELEASE, "backup-8", &["node-0.toml"]);
     assert!(fixture.read("backup/backup.manifest").starts_with("quorate backup 8\n"));
     fixture.assert_replays("backup");
-    fixture.restore_as_new_group();
-    fixture.start().assert_formats_stay_until_finalized(14, 8);
+    fixture.restore_as_new_cluster();
+    fixture.start().assert_formats_stay_until_finalized();
 }
 
 fn start_edge(fixture: &Fixture, location: &str) -> Process {

@@ -17,7 +17,13 @@ fn order_files_are_read_as_editors_save_them() {
     let marked = "\u{FEFF}new buy 5 @ 10 id 1\r\n";
     assert_eq!(run(&group, &["send"], marked), (0, "rests 5\n".into(), String::new()));
     assert_eq!(run(&group, &["send"], "# today\rnew buy 6 @ 10 id 2\r").1, "rests 6\n");
-    assert_eq!(run(&group, &["send"], b"# caf\xE9\nnew buy 7 @ 10 id 3").1, "rests 7\n");
+    let (code, replies, error) = run(&group, &["send"], b"new buy 7 @ 10 id 3\n# caf\xE9\n");
+    assert_eq!((code, &*replies), (2, ""));
+    assert!(error.contains("input.txt: line 2: invalid UTF-8"), "{error}");
+    let (code, replies, error) = run(&group, &["send"], &utf16("new buy 7 @ 10 id 3\n")[2..]);
+    assert_eq!((code, &*replies), (2, ""));
+    assert!(error.contains("input.txt: line 1: found a NUL byte"), "{error}");
+    assert_eq!(run(&group, &["send"], "# café\nnew buy 7 @ 10 id 3").1, "rests 7\n");
     let table = "Order flow\r\nTime\tType\tID\tSize\tPrice\tSide\r\n36000\t1\t4\t8\t110000\t-1\r\n";
     let (code, replies, notes) = run(&group, &["send"], utf16(table));
     assert_eq!((code, &*replies), (0, "rests 8\n"));

@@ -3,8 +3,6 @@
 use super::{ended, run};
 use crate::group::{Folder, Group, SMALL, quorate};
 
-const MARKER: &str = "needs-newer-quorate-feature-level-2";
-
 /// A level-1 file. Bid 1 is cancelled unseen while bid 2 is better, and ask 3 then takes its price.
 const MESSAGES: &str = "\
 36000.1,1,1,40,250000,1,null
@@ -14,28 +12,20 @@ const MESSAGES: &str = "\
 ";
 
 #[test]
-fn stale_orders_are_dropped_once_every_member_supports_it() {
+fn stale_orders_are_dropped_also_while_a_member_is_down() {
     let mut group = Group::start(3, "book", SMALL);
     group.settle();
     group.stop_all();
     (0..2).for_each(|node| group.start_node(node));
-    // Node 2 has not reported its feature level since the others started.
-    let (code, replies, note) = run(&group, &["send", "--timeout", "40"], MESSAGES);
-    assert!(code == 1 && replies.ends_with("rejected: the order would cross the book\n"), "{note}");
-    assert!(note.contains("feature level 2"), "{note}");
-    assert!(!group.data(0).join(MARKER).exists());
-
-    group.start_node(2);
-    group.settle();
-    let (code, reply, note) = run(&group, &["send", "--json"], MESSAGES.lines().last().unwrap());
+    let (code, reply, note) = run(&group, &["send", "--json", "--timeout", "40"], MESSAGES);
     assert!(code == 0 && reply.contains("\"stale_dropped\":1"), "{reply} {note}");
     assert!(note.ends_with("stale orders dropped by LOBSTER messages: 1\n"), "{note}");
     let best = run(&group, &["send", "--query"], "best").1;
     assert_eq!(best, "trading; bids: none; asks: 60 x 25.00\n");
+    group.start_node(2);
     group.settle();
     group.stop_all();
     group.replay_all();
-    assert!((0..3).all(|node| group.data(node).join(MARKER).exists()));
     group.start_all();
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate::runtime::config::read_members_with_notes;
+use quorate::runtime::config::read_member_list;
 
 use super::{ended, run};
 use crate::group::{Folder, Group, SMALL, quorate};
@@ -48,8 +48,8 @@ fn init_expands_a_tilde_in_its_directory() {
 #[test]
 fn a_column_that_gives_the_roles_is_not_reported_as_ignored() {
     let (text, mut notes) = ("host,port,kind of member,rack\na,1,,r\nb,1,observer,r\n", Vec::new());
-    let members = read_members_with_notes(Path::new("list"), text, |_, note| notes.push(note));
-    assert!(members.unwrap()[1].observer);
+    let list = read_member_list(Path::new("list"), text, |_, note| notes.push(note));
+    assert!(list.unwrap().members[1].observer);
     let roles = "reading the roles from the column \"kind of member\"";
     assert_eq!(notes, [roles, "ignoring the column \"rack\""]);
 }

@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 
 use quorate::cli::failure::Failure;
-use quorate::client::{
-    ConnectOptions, Credential, SessionEvent, SessionKey, SessionOptions, UdpClient, UdpGateway,
-};
+use quorate::client::raw::{ConnectOptions, UdpClient, UdpGateway};
+use quorate::client::{Credential, SessionEvent, SessionKey, SessionOptions};
 use quorate::io::clock::SystemClock;
 use quorate::runtime::config::Settings;
 use quorate::types::Nanos;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use clap::builder::PossibleValuesParser;
 use quorate::cli::failure::Failure;
-use quorate::frame::levels::GATEWAY_LEVEL;
 use quorate::runtime::config::units;
 use serde_json::{Map, Value, json};
 
@@ -185,11 +184,11 @@ fn measure(
     Ok((served?, term_of_first_node(&nodes) == Some(term)))
 }
 
-/// The term in which node 0 leads, if it does and accepts gateways.
+/// The term in which node 0 leads, if it does  and has applied an entry.
 fn term_of_first_node(nodes: &Group) -> Option<u64> {
     let status = nodes.ask(0, "status")?;
-    let has_level = status["words"]["feature_level"].as_u64() >= Some(GATEWAY_LEVEL);
-    status["term"].as_u64().filter(|_| status["role"] == "leader" && has_level)
+    let has_applied = status["words"]["applied_sequence"].as_u64() >= Some(1);
+    status["term"].as_u64().filter(|_| status["role"] == "leader" && has_applied)
 }
 
 fn wait_for_first_node(nodes: &Group, stop: &AtomicBool) -> Result<u64, Failure> {
@@ -201,6 +200,6 @@ fn wait_for_first_node(nodes: &Group, stop: &AtomicBool) -> Result<u64, Failure>
         }
         pause(POLL, stop)?;
     }
-    let why = format!("node 0 did not lead at feature level {GATEWAY_LEVEL} within {PATIENCE:?}");
+    let why = format!("node 0 did not lead within {PATIENCE:?}");
     Err(Failure::during("quorate node", why))
 }

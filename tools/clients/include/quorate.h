@@ -468,7 +468,7 @@ enum quorate_status quorate_config_set_timeout(struct quorate_config *config, ui
 // gives none. Keep it well below the timeout.
 //
 // If the leader has not logged a command by then, it is never applied, and ends with QUORATE_REJECTED
-// and the code QUORATE_COMMAND_EXPIRED. Below feature level 8, the status is QUORATE_NOT_SENT.
+// and the code QUORATE_COMMAND_EXPIRED.
 enum quorate_status quorate_config_set_max_age(struct quorate_config *config, uint64_t max_age_ns);
 
 // Sets the file with the client's credential, as written by `quorate identity issue`.

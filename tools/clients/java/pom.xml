@@ -4,7 +4,7 @@
 
   <groupId>io.quorate</groupId>
   <artifactId>quorate</artifactId>
-  <version>0.1.8</version>
+  <version>0.1.9</version>
   <name>Quorate</name>
   <description>Java client for the Quorate replicated state machine engine</description>
   <licenses>

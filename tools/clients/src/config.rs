@@ -113,7 +113,7 @@ pub extern "C" fn quorate_config_set_timeout(
 /// gives none. Keep it well below the timeout.
 ///
 /// If the leader has not logged a command by then, it is never applied, and ends with QUORATE_REJECTED
-/// and the code QUORATE_COMMAND_EXPIRED. Below feature level 8, the status is QUORATE_NOT_SENT.
+/// and the code QUORATE_COMMAND_EXPIRED.
 #[no_mangle]
 pub extern "C" fn quorate_config_set_max_age(
     config: Option<&mut Config>,

@@ -111,7 +111,6 @@ fn submit(
         Refusal::NotConnected | Refusal::NoQuorum | Refusal::NoSpace => {
             Failure::new(Status::QUORATE_AGAIN, refusal)
         }
-        Refusal::NO_DEADLINES => Failure::new(Status::QUORATE_NOT_SENT, refusal),
         Refusal::TooLong { .. } => Failure::new(Status::QUORATE_TOO_LONG, refusal),
         Refusal::Closed => Failure::new(Status::QUORATE_CLOSED, refusal),
     })?;

@@ -1,27 +1,33 @@
-"""C and Python programs that were written against a release keep working. See docs/reference/compatibility.md.
+"""C and Python programs that were written against the last release keep working. See docs/reference/compatibility.md.
 
-The released interfaces are each commit's `quorate.h`, and `python.txt` in tests/compat/COMMIT. Never edit that list.
+The released interfaces are that commit's `quorate.h`, and the lists in tests/compat/last-release. Never edit those.
 """
 
 import inspect
+import json
 import os
 import re
 import subprocess
+import sys
 from inspect import Parameter
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from conftest import ROOT
 
 import quorate
+from quorate.export import _records
 
 PREFIX = Path(os.environ["QUORATE_PREFIX"])
-RELEASES = ["64d6fc3b", "d5a20ae4", "9e3cac74", "801528a2", "0876a41c", "5247e530", "4e8f9c9e"]
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 
-def released(commit, name):
-    return (ROOT / "tests/compat" / commit / name).read_text()
+def released(name):
+    text = (ROOT / "tests/compat/last-release" / name).read_text()
+    lines = [line for line in text.splitlines() if not line.startswith("#")]
+    assert lines
+    return lines
 
 
 def c_checks(header):
@@ -58,8 +64,8 @@ def c_checks(header):
     yield "int main(void) { return 0; }"
 
 
-@pytest.mark.parametrize("commit", RELEASES)
-def test_c_library_keeps_released_symbols_layouts_and_constants(commit, tmp_path):
+def test_c_library_keeps_released_symbols_layouts_and_constants(tmp_path):
+    [commit] = released("commit.txt")
     source = tmp_path / "released.c"
     header = subprocess.check_output(["git", "show", f"{commit}:tools/clients/include/quorate.h"], cwd=ROOT, text=True)
     source.write_text("\n".join(c_checks(header)) + "\n")
@@ -112,8 +118,30 @@ def python_line_holds(line):
             return kind == kind_of(owner, member) and accepts_released_calls(value, detail[1:-1])
 
 
-@pytest.mark.parametrize("commit", RELEASES)
-def test_python_package_keeps_released_names_and_arguments(commit):
-    lines = [line for line in released(commit, "python.txt").splitlines() if not line.startswith("#")]
-    assert lines
-    assert [line for line in lines if not python_line_holds(line)] == []
+def test_python_package_keeps_released_names_and_arguments():
+    assert [line for line in released("python.txt") if not python_line_holds(line)] == []
+
+
+@pytest.mark.parametrize("line", released("client-commands.txt"), ids=lambda line: line.split(" --")[0])
+def test_help_shows_the_released_flags(line):
+    programs = {"quorate-http": [os.environ["QUORATE_GATEWAY"]], "quorate-export": [sys.executable, "-m", "quorate.export"]}
+    program, *words = line.split()
+    flags = {word for word in words if word.startswith("--")}
+    subcommands = [word for word in words if word not in flags]
+    shown = subprocess.check_output([*programs[program], *subcommands, "--help"], text=True)
+    assert flags - set(re.findall(r"--[a-z-]+", shown)) == set()
+
+
+def test_exporter_reads_the_kafka_records_and_progress_of_release_0_1_8():
+    fixture = json.loads((ROOT / "tests/compat/fixtures/a2f15dff/kafka.json").read_text())
+    for record in fixture["records"]:
+        headers = [(name, value.encode()) for name, value in record["headers"].items()]
+        expected = record["read_as"]
+        if "message" in record:
+            # The exporter recognises a message in the cluster by its checksum.
+            expected = (*expected, _records.checksum(bytes.fromhex(record["message"])))
+        assert _records.parse(SimpleNamespace(headers=headers.copy)) == expected
+    for progress in fixture["progress"]:
+        source, exporter, position = progress["read_as"]
+        assert progress["key"] == _records.PROGRESS_KEY
+        assert _records.decode_progress(progress["value"].encode()) == (tuple(source), exporter, position)

@@ -9,11 +9,12 @@ import sys
 import threading
 import time
 import zlib
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
+from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
-from confluent_kafka import Producer, TopicPartition
+from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 from test_export import PROGRAM, applied_everywhere, example, execute, published
 from test_python import patient
@@ -21,6 +22,7 @@ from test_python import patient
 import quorate
 from broker import PASSWORD, Broker
 from cluster import NODES, PATIENCE_S
+from quorate.export._brokers import Brokers
 from quorate.export._kafka_settings import read_settings
 
 
@@ -117,6 +119,21 @@ class Export:
             [answer] = self.admin.create_acls([AclBinding(*fields)]).values()
             answer.result()
             eventually(lambda fields=fields: self.admin.describe_acls(AclBindingFilter(*fields)).result())
+
+    def log_file(self, suffix=""):
+        [file] = (self.broker.directory / "data" / f"{self.topic}{suffix}-0").glob("*.log")
+        return file
+
+    def sizes(self):
+        """What a sync would make safe now, once the open transactions have ended."""
+        for suffix in ["", ".progress"]:
+            list(self.broker.records(self.topic + suffix))
+        return {suffix: self.log_file(suffix).stat().st_size for suffix in ["", ".progress"]}
+
+    def store_progress_as_0_1_8(self, **changes):
+        *_, last = self.broker.records(f"{self.topic}.progress")
+        fields = {name: value for name, value in json.loads(last.value()).items() if name != "tail"}
+        self.write_as_another_program(f"{self.topic}.progress", json.dumps(fields | changes), b"progress")
 
     def expire_before(self, offset):
         [answer] = self.admin.delete_records([TopicPartition(self.topic, 0, offset)]).values()
@@ -247,6 +264,118 @@ def test_cuts_of_restores_are_announced_even_after_the_topic_has_expired(fresh, 
     assert "an overall number from 1 to 3," in export.run(fresh, "--discard-from=4", code=1)
     export.run(fresh, "--discard-from=3")
     assert export.contents() == [*second, ("cut", 3), b"third", b"third too"]
+
+
+def test_each_message_is_in_the_topic_once_after_the_broker_has_lost_the_end_of_either_topic(fresh, broker, tmp_path):
+    # A commit marker's size. Without it, the transaction stays open.
+    marker = 78
+    # The sizes of the files after the power loss, from those after the first and the second transaction.
+    losses = {
+        "messages": lambda first, second: {"": first[""]},
+        "all-messages": lambda first, second: {"": 0},
+        "marker": lambda first, second: {"": second[""] - marker},
+        "progress": lambda first, second: {".progress": first[".progress"]},
+        "progress-marker": lambda first, second: {".progress": second[".progress"] - marker},
+        "messages-of-0.1.8": lambda first, second: {"": first[""]},
+        "idle": lambda first, second: {"": first[""]},
+    }
+    exports = {name: Export(broker, tmp_path / name) for name in losses}
+    sent = [b"one", b"two", b"three"]
+    sizes = {name: [] for name in losses}
+    for export in exports.values():
+        export.directory.mkdir()
+    try:
+        for command in sent[:2]:
+            execute(fresh, command)
+            applied_everywhere(fresh)
+            for name, export in exports.items():
+                export.run(fresh)
+                sizes[name].append(export.sizes())
+        exports["messages-of-0.1.8"].store_progress_as_0_1_8()
+        idle = exports["idle"]
+        survivor = idle.follow(fresh)
+        broker.kill()
+        for name, export in exports.items():
+            for suffix, size in losses[name](*sizes[name]).items():
+                os.truncate(export.log_file(suffix), size)
+        broker.start()
+        eventually(lambda: "disagreed" in survivor.said())
+        assert idle.contents() == sent[:2]
+        execute(fresh, sent[2])
+        applied_everywhere(fresh)
+        for export in exports.values():
+            export.run(fresh)
+        assert {name: export.contents() for name, export in exports.items()} == dict.fromkeys(exports, sent)
+    finally:
+        for process in exports["idle"].processes:
+            process.kill()
+            process.wait()
+
+
+def test_progress_of_0_1_8_and_expired_or_deleted_records_cause_no_repeat(fresh, export):
+    def copy(command):
+        execute(fresh, command)
+        applied_everywhere(fresh)
+        return export.run(fresh)
+
+    copy(b"one")
+    *_, first = export.broker.records(f"{export.topic}.progress")
+    export.store_progress_as_0_1_8()
+    assert "disagreed" not in copy(b"two")
+    export.store_progress_as_0_1_8(position=json.loads(first.value())["position"])
+    assert "disagreed" in copy(b"three")
+    assert export.contents() == [b"one", b"two", b"three"]
+
+    export.expire_before(export.records()[-1].offset() + 1)
+    copy(b"four")
+    assert export.contents() == [b"four"]
+    export.admin.delete_topics([export.topic])[export.topic].result()
+    eventually(lambda: not export.exists(export.topic))
+    export.create(export.topic)
+    copy(b"five")
+    assert export.contents() == [b"five"]
+
+
+def test_cut_is_noticed_although_the_progress_is_behind_the_topic(fresh, export):
+    execute(fresh, b"kept")
+    applied_everywhere(fresh)
+    export.run(fresh)
+    *_, first = export.broker.records(f"{export.topic}.progress")
+    fresh.run("backup", "--to=backup", node=0)
+    execute(fresh, b"lost")
+    applied_everywhere(fresh)
+    export.run(fresh)
+    export.write_as_another_program(f"{export.topic}.progress", first.value(), b"progress")
+    for node in NODES:
+        fresh.kill(node)
+    fresh.run("recover", "--from=backup", "--yes", node=0)
+    fresh.restart(0)
+    execute(fresh, b"other")
+    assert "--discard-from 2," in export.run(fresh, code=1)
+    export.run(fresh, "--discard-from=2")
+    assert export.contents() == [b"kept", b"lost", ("cut", 2), b"other"]
+
+
+@pytest.mark.parametrize(("brokers", "replicas"), [(1, 1), (2, 2), (5, 3)])
+@pytest.mark.parametrize("refusal", [None, KafkaError.POLICY_VIOLATION, KafkaError.INVALID_CONFIG])
+def test_topic_gets_up_to_three_replicas_and_the_settings_that_are_allowed(brokers, replicas, refusal, monkeypatch):
+    created = []
+
+    def create_topics(topics, request_timeout):
+        [topic] = topics
+        answer = Future()
+        if topic.replication_factor > brokers:
+            answer.set_exception(KafkaException(KafkaError(KafkaError.INVALID_REPLICATION_FACTOR)))
+        elif refusal and "segment.ms" in topic.config:
+            answer.set_exception(KafkaException(KafkaError(refusal)))
+        else:
+            answer.set_result(created.append((topic.replication_factor, topic.config)))
+        return {topic.topic: answer}
+
+    monkeypatch.setattr(Brokers, "_client", lambda *_: SimpleNamespace(create_topics=create_topics))
+    monkeypatch.setattr(Brokers, "partitions", lambda *_: len(created))
+    Brokers("", {}, PATIENCE_S).create("topic", {"segment.ms": "1"}, {"cleanup.policy": "compact"})
+    assert created == [(replicas, {"cleanup.policy": "compact"} if refusal else {"segment.ms": "1"})]
 
 
 def test_values_are_json_and_a_gap_is_announced(tmp_path, export):

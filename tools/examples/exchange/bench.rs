@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use hdrhistogram::Histogram;
-use quorate::UdpClient;
 use quorate::client::ClientConfig;
+use quorate::client::raw::UdpClient;
 use quorate::typed::Message;
 use serde_json::{Value, json};
 

@@ -9,9 +9,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::Outcome;
+use quorate::client::raw::UdpGateway;
 use quorate::client::{
     Answer, ClientConfig, Credential, Obstacle, Refusal, SessionEvent, SessionKey, SessionOptions,
-    UdpGateway, deadline_after,
+    deadline_after,
 };
 use quorate::service::Rejection;
 use quorate::typed::{MACHINE_ERROR, Message};
@@ -49,13 +50,12 @@ impl Shared {
         command: &[u8],
         deadline: Option<Timestamp>,
         fallback: Option<Request>,
-    ) -> Result<bool> {
-        match self.host.gateway.send_before(key, command, deadline) {
-            Ok(_) => self.progress(key).fallbacks.push_back(fallback),
-            Err(refusal @ Refusal::NO_DEADLINES) => return Err(refusal.into()),
-            Err(_) => return Ok(false),
+    ) -> bool {
+        let is_queued = self.host.gateway.send_before(key, command, deadline).is_ok();
+        if is_queued {
+            self.progress(key).fallbacks.push_back(fallback);
         }
-        Ok(true)
+        is_queued
     }
 
     /// Queues the fallbacks that are due, and returns how many found no room.
@@ -63,7 +63,7 @@ impl Shared {
         while let Some(&request) = self.progress(key).due.front() {
             let mut encoded = Vec::new();
             Command::Ouch(request).encode(&mut encoded)?;
-            if !self.send(key, &encoded, None, None)? {
+            if !self.send(key, &encoded, None, None) {
                 break;
             }
             self.progress(key).due.pop_front();
@@ -180,7 +180,7 @@ impl Orders<'_> {
             self.waiting_since.get_or_insert_with(Instant::now);
             let mut shared = self.channel.lock();
             if shared.send_fallbacks(self.key)? == 0
-                && shared.send(self.key, &self.encoded, deadline, fallback)?
+                && shared.send(self.key, &self.encoded, deadline, fallback)
             {
                 return Ok(());
             }

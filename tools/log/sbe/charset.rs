@@ -1,6 +1,6 @@
-//! The character encodings that a schema can declare, for its text fields or for the XML file itself.
+//! The character encodings that a schema can declare for its text fields.
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
 /// A character encoding.
 ///
@@ -37,23 +37,6 @@ impl Charset {
         }
     }
 
-    /// The encoding of an XML file, by its byte order mark or its XML declaration, and the bytes after the mark.
-    pub(super) fn of_xml(bytes: &[u8]) -> (Self, &[u8]) {
-        if let Some((encoding, mark)) = Encoding::for_bom(bytes) {
-            return (Self::Other(encoding), &bytes[mark..]);
-        }
-        let charset = match bytes {
-            [b'<', 0, ..] => Self::Other(UTF_16LE),
-            [0, b'<', ..] => Self::Other(UTF_16BE),
-            // A declaration that is readable as single bytes is not UTF-16, whatever it says.
-            _ => declared_encoding(bytes)
-                .map(Self::named)
-                .filter(|charset| charset.unit_bytes() == 1 && *charset != Self::Ascii)
-                .unwrap_or(Self::Other(UTF_8)),
-        };
-        (charset, bytes)
-    }
-
     /// The size of a code unit, and so of the NUL that ends a fixed-length string.
     pub(super) fn unit_bytes(self) -> usize {
         match self {
@@ -82,11 +65,4 @@ impl Charset {
             (Self::Unsupported, _) => None,
         }
     }
-}
-
-/// The `encoding` of `<?xml version="1.0" encoding="..."?>`.
-fn declared_encoding(bytes: &[u8]) -> Option<&str> {
-    let declaration = bytes.strip_prefix(b"<?xml")?.split(|&byte| byte == b'>').next()?;
-    let (_, value) = str::from_utf8(declaration).ok()?.split_once("encoding")?;
-    value.split(['"', '\'']).nth(1)
 }

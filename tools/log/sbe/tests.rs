@@ -289,13 +289,23 @@ fn text_is_decoded_in_its_declared_encoding() {
 }
 
 #[test]
-fn schema_file_is_decoded_by_its_byte_order_mark_or_declaration() {
+fn schema_file_is_decoded_by_its_byte_order_mark() {
     let text = TRADING.replace("USD", "£");
     let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let latin1 = text.replace("UTF-8", "ISO-8859-1").chars().map(|letter| letter as u8).collect();
-    for bytes in [utf16, latin1, format!("\u{feff}{text}").into_bytes()] {
+    let converted = text.replace("UTF-8", "ISO-8859-1").into_bytes();
+    for bytes in [utf16, converted, format!("\u{feff}{text}").into_bytes()] {
         let schema = load(&[("schema.xml", &bytes)]).unwrap();
         assert_eq!(schema.json(&order(false, 2))["price"]["currency"], "£");
+    }
+}
+
+#[test]
+fn schema_file_in_another_encoding_is_refused_with_its_line() {
+    let latin1 = b"<?xml version='1.0' encoding='ISO-8859-1'?>\n<!-- \xA3 -->\n<a/>".to_vec();
+    let unmarked = TRADING.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (bytes, cause) in [(latin1, "line 2: invalid UTF-8"), (unmarked, "line 1: found a NUL")] {
+        let error = load(&[("schema.xml", &bytes)]).err().unwrap().to_string();
+        assert!(error.contains(&format!("schema.xml: {cause}")), "{error}");
     }
 }
 

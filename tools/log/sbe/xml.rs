@@ -10,8 +10,7 @@ use std::rc::Rc;
 use roxmltree::{Document, Node, ParsingOptions};
 
 use quorate::text::escape::{self, excerpt, quoted};
-
-use super::charset::Charset;
+use quorate::text::read_to_string;
 
 /// The largest total size of a schema and its included files.
 const SCHEMA_BYTES_MAX: u64 = 64 << 20;
@@ -124,10 +123,8 @@ impl Loader {
     fn parse(&mut self, path: &Path, bytes: &[u8]) -> Result<Element> {
         let invalid =
             |reason: String| SchemaError::Invalid { place: escape::path(path).into(), reason };
-        let (charset, bytes) = Charset::of_xml(bytes);
-        let text = charset.decode(bytes).ok_or_else(|| {
-            invalid("cannot decode the file in its declared encoding; save it as UTF-8".into())
-        })?;
+        let text =
+            read_to_string(bytes, bytes.len()).map_err(|error| invalid(error.to_string()))?;
         let file = Rc::new(SourceFile { path: path.into(), text });
         let options = ParsingOptions { nodes_limit: self.nodes_left, ..ParsingOptions::default() };
         let document = Document::parse_with_options(&file.text, options).map_err(|error| {

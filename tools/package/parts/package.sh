@@ -9,13 +9,12 @@ if [ -n "$package" ]; then
   scp "$package" db-3.example.com:
   on 'apt install -y ./quorate_*.deb > /dev/null'
 else
-  scp quorate quorate-enable db-3.example.com:
-  on 'install quorate /usr/local/bin/; install quorate-enable /usr/local/sbin/'
+  scp quorate db-3.example.com:
+  on 'install quorate /usr/local/bin/'
 fi
 on "quorate init --nodes 1 --dir files --service book --set node.data_dir=/var/lib/quorate ${calm:?} --set node.hot_dir=/run/hot \
   --set systemd.backup.dir=/srv/backups"
-on 'quorate-enable 2> /dev/null || test $? = 2'
-on 'quorate-enable --move files/node-0.toml | tail -n 1 | grep -x "quorate@node-0 is running with /etc/quorate/node-0.toml"'
+on 'quorate install --move files/node-0.toml | tail -n 1 | grep -x "quorate@node-0 is running with /etc/quorate/node-0.toml"'
 on 'rm files/authority.pem files/failover.csv; rmdir files'
 on 'quorate health --wait 60; echo new buy 100 @ 585.33 id 7 | quorate send'
 
@@ -56,6 +55,6 @@ fi
 # The node returns from its own files, after an interrupted attempt. Like a file from `member add`, its configuration
 # names a key file that is not installed yet.
 on 'mv /etc/quorate files; sed -i s,group.key,/etc/quorate/group.key, files/node-0.toml'
-on 'ulimit -f 1; ! quorate-enable files/node-0.toml'
-on 'quorate-enable --move files/node-0.toml; rmdir files; runuser -u quorate -- test -w /etc/quorate'
+on 'ulimit -f 1; ! quorate install files/node-0.toml'
+on 'quorate install --move files/node-0.toml; rmdir files; runuser -u quorate -- test -w /etc/quorate'
 on 'quorate health --wait 60; echo new sell 100 @ 585.33 id 8 | quorate send; systemctl stop quorate@node-0'

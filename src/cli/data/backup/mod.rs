@@ -1,6 +1,7 @@
 //! `quorate backup`: copies the committed data of a running or stopped node.
 
 pub mod copy_settings;
+mod currency;
 pub(crate) mod series;
 pub mod space;
 
@@ -10,16 +11,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
+use quorate_admin::protocol::Request;
 use quorate_admin::protocol::views::Accepted;
-use quorate_admin::protocol::{Refusal, Request, Route};
 use quorate_admin::status::Status;
 use quorate_admin::terminal::complain;
-use quorate_base::text::counted;
+use quorate_base::text::{counted, escape};
 use quorate_base::types::{Generation, GroupId, Position, Timestamp};
 use quorate_io::LogReader;
 use quorate_io::disk::archive::history_of;
 use quorate_io::disk::backup_folder::{BackupFolder, BackupFolderError};
-use quorate_io::disk::files::lock_holder;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{OpenError, ReadOptions, Tiers};
 use quorate_io::process::background;
@@ -36,6 +36,7 @@ use quorate_runtime::node::description;
 use quorate_runtime::state_limits;
 use quorate_sdk::config::{Settings, units};
 
+use self::currency::Currency;
 use self::series::Series;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
@@ -45,11 +46,14 @@ use crate::program::Program;
 
 /// The default copy rate, which leaves most of a disk's bandwidth to the log.
 const BYTES_PER_SECOND: u64 = 64 << 20;
+/// How long a running node gets by default to end its start, an election or a catch-up.
+const WAIT_S: u64 = 60;
 
 /// Back up a node's log, snapshots and output streams to a new directory
 ///
 /// Copies the entries that are committed and on disk. The node may be running. Exits with 1 if
-/// there is nothing to back up.
+/// there is nothing to back up. If a running node is cut off or behind, the backup is written, no
+/// earlier one is deleted, and the exit code is 1 too.
 #[derive(clap::Args)]
 pub struct Args {
     #[command(flatten)]
@@ -61,6 +65,10 @@ pub struct Args {
     /// but the node's newest N backups there
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// Wait this long for a running node to have all that the cluster has committed
+    #[arg(long, value_name = "TIME", default_value_t = WAIT_S,
+          value_parser = units::within(units::seconds, 1..=u64::MAX))]
+    wait: u64,
     #[command(flatten)]
     pace: PaceFlags,
     /// Print one JSON object
@@ -103,7 +111,7 @@ pub fn run(args: &Args, program: &dyn Program) -> Outcome {
     let directory = &settings.node.data_dir;
     let directory = &history_of(directory, settings.group.id)
         .map_err(|error| Failure::file(directory, error))?;
-    let extent = committed(&settings, directory)?;
+    let (extent, currency) = currency::wait(&settings, directory, Duration::from_secs(args.wait))?;
     super::replay::log_end::check(directory, extent.limit)?;
     let series = args.keep.map(|kept| Series::new(&args.to, &settings, kept));
     let to = &series.as_ref().map_or_else(|| Ok(args.to.clone()), Series::next)?;
@@ -128,17 +136,14 @@ pub fn run(args: &Args, program: &dyn Program) -> Outcome {
         );
     }
     let status = Admin(&settings.node.admin_socket).status().ok();
-    if status.as_ref().is_some_and(|status| !status.quorum) {
-        complain(&"warning: this node has no quorum; the backup may lack recent commands");
-    }
-    let is_current = status.as_ref().is_some_and(|status| status.quorum);
-    let replaced_bytes = series.as_ref().map_or(0, Series::replaced_bytes);
-    // A user who may read the files need not have access to the admin socket.
-    let is_running = status.is_some() || lock_holder(directory).is_some();
-    let space = if is_running {
-        space::limit(&settings, folder.disk(), replaced_bytes)
-    } else {
-        Limit::default()
+    let is_recorded = status.is_some() && matches!(currency, Currency::Current);
+    let space = match currency {
+        Currency::Stopped => Limit::default(),
+        Currency::Current if !has_diverged && !has_other_history => {
+            let replaced_bytes = series.as_ref().map_or(0, Series::replaced_bytes);
+            space::limit(&settings, folder.disk(), replaced_bytes)
+        }
+        Currency::Current | Currency::Stale(_) => space::limit(&settings, folder.disk(), 0),
     };
     let holes = status.and_then(output_holes);
     let service = service_name::owner(&from, settings.group.id);
@@ -172,10 +177,17 @@ pub fn run(args: &Args, program: &dyn Program) -> Outcome {
         let prefix = if is_hole(flaw) { "warning" } else { "skipped a corrupt file" };
         complain(&format_args!("{prefix}: {flaw}"));
     }
-    if is_current {
+    if is_recorded {
         record(&settings);
     }
     let code = report(args, to, &taken);
+    if let Currency::Stale(why) = currency {
+        return Err(Failure::finding(format_args!(
+            "the backup may lack committed commands: {why}"
+        ))
+        .hint(format_args!("{} was written, and no earlier backup was deleted", escape::path(to)))
+        .hint("back up another node, or check `quorate health` and try again"));
+    }
     match series {
         Some(_) if has_diverged || has_other_history => complain(&"keeping all earlier backups"),
         Some(series) => series.prune(to)?,
@@ -215,12 +227,7 @@ pub(super) fn of_old_data(
 /// Tells the node of the backup, for its metrics.
 fn record(settings: &Settings) {
     let node = Admin(&settings.node.admin_socket);
-    let recorded = match node.reply::<Accepted>(&Request::BackupDone, Route::Direct) {
-        // An earlier release has no such metric.
-        Ok(Err(Refusal::UnknownCommand(_))) => return,
-        reply => reply.and_then(|reply| node.accept(reply)),
-    };
-    if let Err(error) = recorded {
+    if let Err(error) = node.ask::<Accepted>(&Request::BackupDone) {
         complain(&format_args!(
             "warning: the node has not recorded this backup for its metrics: {error}"
         ));

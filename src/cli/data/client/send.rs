@@ -8,7 +8,6 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use zerocopy::IntoBytes;
 
 use quorate_admin::terminal::complain;
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
@@ -16,10 +15,8 @@ use quorate_base::text::escape;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::{Answer, Outcome, Refusal, Request};
 use quorate_inspect::leader_schema;
-use quorate_machine::service::built_in::book::command::{
-    KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS,
-};
-use quorate_machine::service::built_in::book::{Query, report};
+use quorate_machine::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
+use quorate_machine::service::built_in::book::report;
 use quorate_machine::service::describe::Description;
 use quorate_machine::service::{MessageKind, Rejection};
 use quorate_sdk::client::deadline::deadline_after;
@@ -169,7 +166,6 @@ pub(crate) fn run_with(
         json: args.json,
         output,
         unanswered: args.session.as_ref().map(|_| saved.commands.iter().cloned().collect()),
-        drops_stale: None,
         own_queries,
         why_unknown: SESSION_LOST,
         counts: Counts::default(),
@@ -276,7 +272,6 @@ impl Sender {
             if service.is_book()
                 && !queries
                 && let Some(message) = Lobster::submission(&mut request.bytes)
-                && self.drops_stale().map_err(unsent)?
             {
                 message.kind = KIND_LOBSTER_DROP_STALE;
             }
@@ -311,16 +306,6 @@ impl Sender {
         }
         let differs = "the session has applied other commands than those in the session file";
         Ok(self.client.client.mismatch().map(|_| differs))
-    }
-
-    /// Asks the leader, once, whether every member can drop stale orders.
-    fn drops_stale(&mut self) -> Result<bool, Refusal> {
-        if self.replies.drops_stale.is_none() {
-            self.submit(Query::drops_stale().as_bytes(), true, None)?;
-            self.wait_for_replies();
-        }
-        // Without an answer the two forms could end up mixed, so nothing more is sent.
-        self.replies.drops_stale.ok_or(Refusal::NotConnected)
     }
 
     /// Hands one request to the client, and takes replies while it has no room.
@@ -391,8 +376,6 @@ impl Sender {
 struct Counts {
     rejected: u64,
     unknown: u64,
-    /// Book commands rejected because they would cross.
-    crossing: u64,
     stale_dropped: u64,
 }
 
@@ -400,11 +383,7 @@ impl Counts {
     fn add(&mut self, outcome: Outcome) {
         match outcome {
             Outcome::Applied => {}
-            Outcome::Rejected { code } => {
-                self.rejected += 1;
-                self.crossing += u64::from(Rejection(code) == WOULD_CROSS);
-            }
-            Outcome::TooLong => self.rejected += 1,
+            Outcome::Rejected { .. } | Outcome::TooLong => self.rejected += 1,
             // A forgotten reply may have been a rejection.
             Outcome::Unknown | Outcome::Forgotten => self.unknown += 1,
         }
@@ -426,8 +405,6 @@ struct Replies {
     output: Output,
     /// With `--session`: the commands without a reply, oldest first.
     unanswered: Option<VecDeque<SavedCommand>>,
-    /// The leader's answer to [`Query::drops_stale`].
-    drops_stale: Option<bool>,
     /// The session's queries before the first one of the input.
     own_queries: u64,
     /// The reason for the unknown outcomes that follow. An answer does not carry it, but the client
@@ -444,11 +421,7 @@ impl Replies {
         let known = answer.outcome != Outcome::Unknown;
         let number = match answer.request {
             Request::Command(command) => command.0,
-            Request::Query(query) if self.format.queries => query.saturating_sub(self.own_queries),
-            Request::Query(_) => {
-                self.drops_stale = known.then_some(answer.outcome == Outcome::Applied);
-                return;
-            }
+            Request::Query(query) => query.saturating_sub(self.own_queries),
         };
         if let Some(unanswered) = self.unanswered.as_mut().filter(|_| known) {
             unanswered.pop_front(); // replies arrive in order
@@ -492,15 +465,9 @@ impl Replies {
     }
 
     fn summarize(&self) {
-        let Counts { crossing, stale_dropped, .. } = self.counts;
+        let stale_dropped = self.counts.stale_dropped;
         if stale_dropped > 0 {
             complain(&format_args!("stale orders dropped by LOBSTER messages: {stale_dropped}"));
-        }
-        if crossing > 0 && self.drops_stale == Some(false) {
-            complain(&format_args!(
-                "commands rejected as crossing: {crossing}. LOBSTER messages drop stale orders only \
-                 once every member has reported feature level 2; start or upgrade all members"
-            ));
         }
     }
 }

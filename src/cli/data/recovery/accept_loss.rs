@@ -21,11 +21,6 @@ pub fn applies(settings: &Settings, program: &dyn Program) -> bool {
 }
 
 pub fn run(settings: &Settings, confirmation: Confirmation, program: &dyn Program) -> Outcome {
-    crate::node::local_node::require_files(settings)?;
-
-    let directory = &settings.node.data_dir;
-    // Opening must not create a data directory.
-    std::fs::metadata(directory).map_err(|error| Failure::file(directory, error))?;
     let nothing = || {
         Failure::refused(
             "this node lacks no synced entries, so there is no loss to accept; start it",

@@ -6,7 +6,7 @@ use quorate_admin::telemetry::event_sink::loss_json;
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_io::net::peer::Peer;
-use quorate_runtime::node::giving_up::{DiscardPlan, give_up};
+use quorate_runtime::node::recovery::discard::{DiscardPlan, give_up};
 use quorate_sdk::config::Settings;
 
 use crate::failure::Outcome;

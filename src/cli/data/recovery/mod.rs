@@ -1,4 +1,4 @@
-//! What `recover`, `rejoin` and `set-aside` do to a stopped node without a backup.
+//! What `recover` and `rejoin` do to a stopped node without a backup.
 
 pub mod accept_loss;
 pub mod confirmation;

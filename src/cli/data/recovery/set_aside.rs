@@ -1,4 +1,4 @@
-//! `quorate set-aside`: empties a stopped node's data directory, and deletes nothing. `restore` does the same.
+//! Empties a stopped node's data directory for `rejoin` or a restore, and deletes nothing.
 
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::net::UnixStream;
@@ -7,10 +7,8 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_FINDINGS;
 use quorate_base::text::escape;
-use quorate_base::types::Position;
 use quorate_io::disk::files::{DiskError, FileDisk, LOCK_NAME};
 use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
@@ -22,84 +20,19 @@ use quorate_journal::state::node_state::{NODE_STATE_NAME, NodeState};
 use quorate_journal::state::recorded_end::newest_state;
 use quorate_journal::state::start_notes::request_snapshot;
 use quorate_runtime::node::has_diverged;
-use quorate_runtime::node::recovery::peers::{Copies, Peers};
 use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::is_node_file;
-use quorate_runtime::node::survivor::ForcedRecoveryError;
 use quorate_sdk::config::Settings;
 
 use crate::failure::{Failure, Outcome, print_line};
-use crate::flags::ConfigFlags;
 use crate::node::lock::{UNLOCK_TIMEOUT, wait_for_unlock};
-use crate::program::Program;
 use crate::recovery::confirmation::Confirmation;
 
 /// How long a node that is exiting may keep its admin socket after it has closed its ports.
 const SOCKET_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Empty a stopped node's data directory, and keep the old data in a folder there
-///
-/// The node then starts as with a new disk, and copies the data of the other nodes. The command exits
-/// with 1 if the other members answer and none has a copy, or if you do not confirm.
-#[derive(clap::Args)]
-pub struct Args {
-    #[command(flatten)]
-    config: ConfigFlags,
-    #[command(flatten)]
-    confirmation: Confirmation,
-}
-
-pub const SERVED: &str =
-    "The cluster has a leader. Start this node afterwards, and it copies the cluster's log.";
-
-pub fn run(args: &Args, program: &dyn Program) -> Outcome {
-    let settings = args.config.settings()?;
-    empty(&settings, args.confirmation, |state| {
-        let peers = Peers::ask(&settings, program.codec(&settings.group).name(), None, None);
-        check_copies(&settings, state, &peers)
-    })
-}
-
-/// Refuses to remove the last complete copy of the log, and warns if this may be it. Returns what the
-/// node needs afterwards.
-fn check_copies(
-    settings: &Settings,
-    state: Option<&NodeState>,
-    peers: &Result<Peers, ForcedRecoveryError>,
-) -> Result<String, Failure> {
-    let state = state.filter(|state| state.group == settings.group.id);
-    let generation = state.map(|state| state.leadership.generation).unwrap_or_default();
-    // After a crash the files do not show the commit position, or the end of the log in memory.
-    let end =
-        state.and_then(|state| state.clean_mark).map_or(Position(u64::MAX), |mark| mark.commit.0);
-    let warning = match peers.as_ref().map(|peers| peers.copies(generation, end)) {
-        Ok(Copies::Served) => return Ok(SERVED.to_owned()),
-        Ok(Copies::Nowhere) if state.is_some_and(|state| state.founded) => {
-            return Err(Failure::refused(
-                "this node may have the last complete copy of the log: the other members have no \
-                 leader, and none is known to have all of it. Start this node, and follow `quorate \
-                 status`. To give up the log, stop the other nodes first",
-            ));
-        }
-        Ok(Copies::At(node)) => {
-            format!("the cluster has no leader, and will depend on the log of node {node}")
-        }
-        Ok(Copies::Unknown(silent)) if !silent.is_empty() => format!(
-            "this may be the last complete copy of the log: the nodes {silent:?} do not answer"
-        ),
-        Ok(_) => "this is the last copy of the log: no other member has it".to_owned(),
-        Err(error) => format!("this may be the last complete copy of the log: {error}"),
-    };
-    complain(&format_args!("warning: {warning}"));
-    Ok("It needs a restored node, or a cluster that has a quorum without it.".to_owned())
-}
-
-/// Sets the node's data aside, if `check` and the operator agree. `check` returns the end of the plan.
-pub fn empty(
-    settings: &Settings,
-    confirmation: Confirmation,
-    check: impl FnOnce(Option<&NodeState>) -> Result<String, Failure>,
-) -> Outcome {
+/// Sets the data of a node whose cluster has a leader aside, if the operator agrees.
+pub fn empty(settings: &Settings, confirmation: Confirmation) -> Outcome {
     let directory = &settings.node.data_dir;
     let report = |done: bool, folder: Option<&Path>| {
         let [directory, folder] =
@@ -112,12 +45,12 @@ pub fn empty(
     };
     let row = old.describe(settings);
     let disk = old.lock.map_err(Failure::failed)?;
-    let next = check(old.state.as_ref())?;
     let print = |out: &mut dyn Write| {
         writeln!(out, "{:<10} {}\n{:<10} {row}", "directory", escape::path(directory), "moves")?;
         writeln!(
             out,
-            "\nThe node forgets its log and its votes, and creates no empty cluster while that folder exists.\n{next}"
+            "\nThe node forgets its log and its votes, and creates no empty cluster while that folder exists.\n\
+             The cluster has a leader. Start this node afterwards, and it copies the cluster's log."
         )
     };
     if !confirmation.ask(&settings.own().name, print)? {

@@ -7,7 +7,7 @@ use quorate_admin::deadline::Deadline;
 use quorate_admin::forks::NOT_COMPARED;
 use quorate_admin::status::Histories;
 use quorate_base::text::escape;
-use quorate_runtime::node::giving_up::plan_rejoin;
+use quorate_runtime::node::recovery::discard::plan_rejoin;
 use quorate_runtime::node::recovery::peers::Peers;
 use quorate_sdk::config::Settings;
 

@@ -7,18 +7,9 @@ use quorate_base::types::{Generation, NodeId, Position};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::recovery::{RecoveryError, RecoverySettings, readable_members};
 use quorate_runtime::erased::AnyService;
-use quorate_runtime::node::giving_up::{self, DiscardPlan};
-use quorate_runtime::node::survivor::{self, ForcedRecoveryError, Survey};
+use quorate_runtime::node::recovery::discard::{self, DiscardPlan};
+use quorate_runtime::node::recovery::force_new_cluster::{self, ForcedRecoveryError, Survey};
 use quorate_sdk::config::Settings;
-
-#[inline(never)]
-pub fn look(
-    settings: &Settings,
-    service: AnyService,
-    all: bool,
-) -> Result<DiscardPlan, ForcedRecoveryError> {
-    giving_up::look(settings, service, all)
-}
 
 #[inline(never)]
 pub fn plan_rejoin(
@@ -26,7 +17,7 @@ pub fn plan_rejoin(
     service: AnyService,
     witness: (NodeId, Recency),
 ) -> Result<Option<DiscardPlan>, ForcedRecoveryError> {
-    giving_up::plan_rejoin(settings, service, witness)
+    discard::plan_rejoin(settings, service, witness)
 }
 
 #[inline(never)]
@@ -36,7 +27,7 @@ pub fn survey_with_forks(
     overwrite: bool,
     down: &[u16],
 ) -> Result<(Survey, Vec<String>), ForcedRecoveryError> {
-    survivor::survey_with_forks(settings, service, overwrite, down)
+    force_new_cluster::survey_with_forks(settings, service, overwrite, down)
 }
 
 #[inline(never)]
@@ -47,7 +38,7 @@ pub fn force_stopped(
     by: &str,
     overwrite: bool,
 ) -> Result<Generation, ForcedRecoveryError> {
-    survivor::force_stopped(settings, service, survey, by, overwrite)
+    force_new_cluster::force_stopped(settings, service, survey, by, overwrite)
 }
 
 #[inline(never)]

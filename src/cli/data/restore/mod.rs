@@ -1,4 +1,4 @@
-//! Restores a backup into a node's data directory, for `recover --from`, `rejoin --from` and `restore`.
+//! Restores a backup into a node's data directory, for `recover --from`, `rejoin --from` and drills.
 
 pub(crate) mod check;
 pub(crate) mod plan;
@@ -10,10 +10,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use quorate_admin::members::Member;
 use quorate_admin::terminal::complain;
-use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate_base::frame::members::{ListedMember, MemberRole};
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_base::types::{Generation, GroupId, Timestamp};
 use quorate_io::disk::files::FileDisk;
@@ -32,7 +30,6 @@ use quorate_machine::service::Echo;
 use quorate_machine::session::State;
 use quorate_runtime::node::check_service;
 use quorate_runtime::node::recovery::restored_point;
-use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_runtime::state_limits;
 use quorate_sdk::config::Settings;
 
@@ -50,23 +47,18 @@ use crate::recovery::since_fork;
 /// The folder in the data directory that holds the temporary backup of an old disk.
 const SOURCE_COPY: &str = ".source";
 
-/// Restore a backup into a stopped node's data directory
-///
-/// Data that is already there moves to a folder of that directory, and supplies later entries. With
-/// such data, --archive, --to-entry or --to-time, the command shows what it undoes and asks for
-/// confirmation. It changes nothing if the point cannot be reached, or if you do not confirm, and then
-/// exits with 1, or with 2 without those flags. The restored node cannot vote until it has caught up with the leader.
+/// Restore a backup into the first node of a drill, as a new cluster
 #[derive(clap::Args)]
-pub struct Args {
+pub struct DrillArgs {
     #[command(flatten)]
     config: ConfigFlags,
     /// Backup directory
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
     #[command(flatten)]
-    source: SourceFlags,
+    point: PointFlags,
     #[command(flatten)]
-    confirmation: Confirmation,
+    pace: PaceFlags,
 }
 
 #[derive(clap::Args, Clone, Default)]
@@ -74,7 +66,7 @@ pub struct SourceFlags {
     #[command(flatten)]
     pub(super) point: PointFlags,
     /// Start a new cluster from the backup; an ID, if given, must equal group.id
-    #[arg(long = "as-new-cluster", alias = "as-new-group", requires = "from")]
+    #[arg(long = "as-new-cluster", requires = "from")]
     #[arg(value_name = "ID", value_parser = identity)]
     #[allow(clippy::option_option)] // a flag with an optional value
     pub(super) as_new_group: Option<Option<GroupId>>,
@@ -85,11 +77,21 @@ pub struct SourceFlags {
     pace: PaceFlags,
 }
 
-pub fn run(args: &Args, program: &dyn Program) -> Outcome {
-    let Args { config, from, source, confirmation } = args;
-    let settings = &config.settings()?;
-    Job { settings, program, from, source, confirmation: *confirmation, purpose: Purpose::Unstated }
-        .run()
+pub fn for_drill(args: &DrillArgs, program: &dyn Program) -> Outcome {
+    let settings = &args.config.settings()?;
+    if settings.group.drill.is_none() {
+        return Err(Failure::usage(
+            "this node is not part of a drill; restore it with `quorate recover --from`",
+        ));
+    }
+    let source = &SourceFlags {
+        point: args.point.clone(),
+        as_new_group: Some(None),
+        keep_revocations: false,
+        pace: args.pace.clone(),
+    };
+    let confirmation = Confirmation { yes: true, json: true };
+    Job { settings, program, from: &args.from, source, confirmation, purpose: Purpose::Drill }.run()
 }
 
 /// One restore.
@@ -186,7 +188,7 @@ impl Job<'_> {
             let restored = restore(&from, &disk, &restoring, &mut pace.pace()).map_err(failed)?;
             restored_point::forget(directory).map_err(|error| Failure::file(directory, error))?;
             sequel.finish(self, disk, &[], Timestamp(0))?;
-            return Ok(report(self, &restored, None, &sequel, None));
+            return Ok(report(self, &restored, None, None));
         }
         // Without a manifest, the plan fails with the reason.
         let whole = manifest.map_or(Target::End, |manifest| Target::Entry(manifest.end.sequence));
@@ -237,9 +239,7 @@ impl Job<'_> {
             if self.confirmation.json {
                 print_line(json!({ "done": false, "plan": planned }));
             }
-            // Scripts rely on this code for a plain restore into a directory that is not empty.
-            let is_plain = chosen.is_none() && matches!(self.purpose, Purpose::Unstated);
-            return Ok(if is_plain { EXIT_USAGE } else { EXIT_FINDINGS });
+            return Ok(EXIT_FINDINGS);
         }
         let streams = |position| streams_at(&from, settings, plan.backup.group, position);
         let write = |disk: &FileDisk| {
@@ -263,7 +263,7 @@ impl Job<'_> {
         };
         let newer = plan.undone.newer_log.as_ref().map(|log| log.last.time).unwrap_or_default();
         let opened = sequel.finish(self, disk, &ended, newer.max(plan.contents.last.time))?;
-        Ok(report(self, &restored, Some(planned), &sequel, opened))
+        Ok(report(self, &restored, Some(planned), opened))
     }
 
     /// Returns the generations that have later entries, and records them if the restore is to undo those.
@@ -286,7 +286,7 @@ impl Job<'_> {
         ended.extend(earlier.last());
         let failed = |error| Failure::file(directory, error);
         restored_point::forget(directory).map_err(failed)?;
-        if (self.source.point.names_a_point() || self.recovers()) && !plan.restoring.as_new_group {
+        if self.recovers() && !plan.restoring.as_new_group {
             restored_point::record(disk, plan.contents.kept.sequence, &ended).map_err(failed)?;
         }
         ended.extend(earlier.iter().rev());
@@ -332,15 +332,6 @@ fn confirm(
         complain(&format_args!("warning: {warning}"));
     }
     point::warn(&plan.log.flaws);
-    let votes = match &plan.contents.members {
-        Some((_, members)) if !members.is_empty() => {
-            members.find(settings.node.id).is_none_or(ListedMember::is_voter)
-        }
-        _ => settings.starts_as_voter(settings.own()),
-    };
-    if !votes && matches!(sequel, Sequel::Open) {
-        complain(&"warning: this node did not vote at that point, so it cannot start the cluster");
-    }
     job.confirmation.ask(&settings.own().name, |out| {
         if let Purpose::Rejoin { forks } = job.purpose {
             since_fork::show(out, forks)?;
@@ -378,34 +369,6 @@ fn replace(
     Ok(restored)
 }
 
-/// Why a cluster cannot start from this restored node and empty ones.
-fn why_insufficient(settings: &Settings) -> Option<String> {
-    let in_files = settings.members.iter().filter(|member| settings.starts_as_voter(member));
-    let in_files: BTreeSet<_> = in_files.map(|member| member.id.0).collect();
-    let logged = match stored_members(settings) {
-        Ok(members) => members,
-        Err(error) => return Some(format!("cannot read the restored members: {error}")),
-    };
-    let is_voter = |member: &&Member| member.role.as_deref() == Some(MemberRole::Voter.name());
-    let voters: BTreeSet<_> = logged.iter().filter(is_voter).map(|member| member.node).collect();
-    let (voters, node) = (if logged.is_empty() { &in_files } else { &voters }, settings.node.id.0);
-    if !voters.contains(&node) {
-        return Some(format!(
-            "node {node} does not vote. To start a cluster from this backup, restore one of the \
-             voters {voters:?}"
-        ));
-    }
-    // A node with a new disk knows only its configuration file. If this one had one, so may the others.
-    let has_new_disk = folders(&settings.node.data_dir).is_empty();
-    let is_member = |node: &u16| logged.iter().any(|member| member.node == *node);
-    (has_new_disk && !in_files.contains(&node) && in_files.iter().all(is_member)).then(|| {
-        format!(
-            "with new disks, the configuration's voters {in_files:?} can create an empty cluster \
-             without this node. If they have lost their data, restore one of them too"
-        )
-    })
-}
-
 fn failure(job: &Job<'_>, error: &BackupError) -> Failure {
     let is_about_target = matches!(error, BackupError::NotEmpty { .. });
     let path = if is_about_target { &job.settings.node.data_dir } else { job.from };
@@ -436,15 +399,9 @@ fn report(
     job: &Job<'_>,
     restored: &Restored,
     plan: Option<Value>,
-    sequel: &Sequel,
     opened: Option<Generation>,
 ) -> u8 {
     let settings = job.settings;
-    if matches!(sequel, Sequel::Open)
-        && let Some(why) = why_insufficient(settings)
-    {
-        complain(&format_args!("warning: {why}"));
-    }
     let (manifest, end) = (&restored.manifest, restored.end);
     if job.confirmation.json {
         let mut object = json!({

@@ -5,15 +5,14 @@ use std::path::Path;
 
 use quorate_admin::calls::HOLD_NOTICE;
 use quorate_admin::recovery::{fencing_step, majority_warning};
-use quorate_admin::terminal::complain;
 use quorate_base::frame::history::Seen;
 use quorate_base::generations::{Holding, Wait};
 use quorate_base::types::{Generation, Leadership, Timestamp};
 use quorate_io::disk::files::{DiskError, FileDisk};
 use quorate_io::net::peer::Peer;
 use quorate_journal::state::history_notes::store_wait;
+use quorate_runtime::node::recovery::force_new_cluster::force_restored_over;
 use quorate_runtime::node::recovery::peers::Peers;
-use quorate_runtime::node::survivor::force_restored_over;
 
 use crate::failure::Failure;
 use crate::recovery::set_aside::OldData;
@@ -29,17 +28,17 @@ pub enum Purpose<'a> {
     Recover { down: &'a [u16] },
     /// `rejoin --from`, with what the node's old data and the cluster each hold since they forked.
     Rejoin { forks: &'a [String] },
-    /// `restore`, which serves both purposes.
-    Unstated,
+    /// `drill start`. The new cluster has exactly the entries of its source.
+    Drill,
 }
 
 /// What the node does after the restore.
 pub(crate) enum Sequel {
     /// It leads a new generation.
     Leads(Box<Peers>),
-    /// It follows the cluster that is serving. After `rejoin`, it begins no history.
+    /// It follows the cluster that is serving. It begins no history.
     Follows(Wait),
-    /// It bootstraps a cluster with empty voters, or follows a leader that does not undo its point.
+    /// It bootstraps a cluster with the empty voters of its drill.
     Open,
 }
 
@@ -74,20 +73,7 @@ impl Sequel {
             Purpose::Rejoin { .. } => {
                 follows(ask(None)?).ok_or_else(|| Failure::refused(NO_LEADER))
             }
-            Purpose::Unstated if job.source.as_new_group.is_some() => Ok(Self::Open),
-            Purpose::Unstated => {
-                let warn = |why: &Failure| {
-                    complain(&format_args!("warning: cannot ask the other members: {why}"));
-                };
-                let follows = ask(None).inspect_err(warn).ok().and_then(follows);
-                if follows.is_some() && job.source.point.names_a_point() {
-                    complain(
-                        &"warning: the cluster is serving, and this node will refuse to join it",
-                    );
-                    return Ok(Self::Open);
-                }
-                Ok(follows.unwrap_or(Self::Open))
-            }
+            Purpose::Drill => Ok(Self::Open),
         }
     }
 
@@ -107,12 +93,7 @@ impl Sequel {
                 "\nThe cluster is serving, and loses nothing. Start this node afterwards, and it fetches \
                  the later entries.\nLeave the other nodes as they are."
             ),
-            _ if is_new_cluster => writeln!(
-                out,
-                "\nThe new cluster starts without any later entry. The old cluster is not changed, \
-                 and its nodes can\nkeep running."
-            ),
-            Self::Leads(peers) => {
+            Self::Leads(peers) if !is_new_cluster => {
                 if let Some((node, log)) = peers.newest().filter(|(_, log)| log.tail.0.0 > 0) {
                     let theirs = Holding {
                         generation: log.last.generation,
@@ -142,11 +123,10 @@ impl Sequel {
                      one. It commits alone until they have caught up."
                 )
             }
-            Self::Open => writeln!(
+            Self::Leads(_) | Self::Open => writeln!(
                 out,
-                "\nThis changes only this node. To roll the whole cluster back, stop all nodes, and use \
-                 `quorate recover --from`.\nIf this node does not follow a cluster that you want to \
-                 keep, run `quorate rejoin` here."
+                "\nThe new cluster starts without any later entry. The old cluster is not changed, \
+                 and its nodes can\nkeep running."
             ),
         }
     }
@@ -162,8 +142,6 @@ impl Sequel {
     ) -> Result<Option<Generation>, Failure> {
         match self {
             Self::Open => Ok(None),
-            // A script may roll the cluster back host by host, with `restore` and then `set-aside`.
-            Self::Follows(_) if matches!(job.purpose, Purpose::Unstated) => Ok(None),
             Self::Follows(wait) => store_wait(&disk, Some(*wait))
                 .map(|()| None)
                 .map_err(|error| Failure::file(disk.directory(), error)),

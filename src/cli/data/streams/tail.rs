@@ -57,7 +57,7 @@ pub struct Args {
     #[arg(long)]
     json: bool,
     /// Read over the network even if the data directory is here
-    #[arg(long = "network", alias = "remote")]
+    #[arg(long = "network")]
     force_remote: bool,
     #[command(flatten)]
     remote: RemoteFlags,

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use jiff::Timestamp as Time;
 use serde_json::{Value, json};
 
+use quorate_admin::terminal::table::print_aligned;
 use quorate_base::frame::Kind;
 use quorate_base::text::escape;
 use quorate_base::types::Timestamp;
@@ -159,24 +160,7 @@ pub fn time_text(time: Timestamp) -> String {
 pub fn table(out: &mut dyn Write, rows: &[Vec<String>], left: &[&str]) -> io::Result<()> {
     let escaped = |row: &Vec<String>| row.iter().map(|cell| escape::text(cell).into()).collect();
     let rows: Vec<Vec<String>> = rows.iter().map(escaped).collect();
-    let titles = rows.first().map_or(&[][..], Vec::as_slice);
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: Vec<_> = (0..titles.len()).map(|column| width(column).unwrap_or(0)).collect();
-    for row in &rows {
-        let mut line = String::new();
-        for ((cell, title), &width) in row.iter().zip(titles).zip(&widths) {
-            if !line.is_empty() {
-                line.push_str("  ");
-            }
-            let pad = " ".repeat(width - cell.chars().count());
-            let (first, second) =
-                if left.contains(&title.as_str()) { (cell, &pad) } else { (&pad, cell) };
-            line.push_str(first);
-            line.push_str(second);
-        }
-        writeln!(out, "{}", line.trim_end())?;
-    }
-    Ok(())
+    print_aligned(out, &rows, |heading| !left.contains(&heading))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::failure::{Failure, Outcome, with_output};
 use quorate_admin::terminal::complain;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::SCHEMA_LEVEL;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::TermStart;
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::limits::SCHEMA_BYTES_MAX;
@@ -185,8 +185,9 @@ fn search(
             }
             Some(Kind::TermStart) => {
                 let start = TermStart::ref_from_prefix(found.payload);
-                may_follow &=
-                    start.is_ok_and(|(it, _)| u64::from(it.reserved.get()) < SCHEMA_LEVEL);
+                may_follow &= start.is_ok_and(|(it, _)| {
+                    !Capability::Schemas.is_enabled_at(it.reserved.get().into())
+                });
             }
             Some(Kind::Command | Kind::CommandBatch) if wanted == Wanted::First && !may_follow => {
                 break;

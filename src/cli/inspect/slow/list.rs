@@ -80,7 +80,7 @@ pub fn run(args: &Args, settings: Option<&Settings>) -> Outcome {
     if all.records.is_empty() && all.nodes > 0 {
         let nodes = counted(all.nodes, "node");
         complain(&format_args!(
-            "found no such batch on {nodes}; a node records them only while it leads, and from release 0.1.5"
+            "found no such batch on {nodes}; a node records them only while it leads"
         ));
     }
     let code = if all.failures > 0 { EXIT_FAILURE } else { EXIT_DONE };

@@ -181,8 +181,7 @@ fn fetch(
     };
     let channel = remote_list::open(address, operator).map_err(|error| failed(&error))?;
     let answer = AdminClient(&*channel).ask(&Request::Slow(period.start, period.end));
-    let Exported { text } =
-        answer.map_err(|error| failed(&error).hint("the node must run release 0.1.5 or later"))?;
+    let Exported { text } = answer.map_err(|error| failed(&error))?;
     let bytes = hex::decode(text.unwrap_or_default()).map_err(|error| failed(&error))?;
     Ok(SlowRecord::decode(&bytes))
 }

@@ -1,7 +1,7 @@
 //! Runs a program that may take this one's place.
 //!
-//! The program may be of an older or a newer release. Every release has `config check`, and those
-//! since 0.1.4 have `node --describe`, whose JSON may only gain keys. Those since 0.1.5 have `node --verify`.
+//! The program may be of an older or a newer release. Each has `config check`, `node --verify` and
+//! `node --describe`, whose JSON may only gain keys.
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -11,7 +11,6 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use quorate_base::error::EXIT_USAGE;
 use quorate_io::process::set_alarm;
 
 use super::description::Description;
@@ -47,16 +46,13 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl Candidate<'_> {
-    /// Has it check the configuration. Returns `None` for a release before 0.1.4.
-    pub(crate) fn describe(&self) -> Result<Option<Description>, Failure> {
+    /// Has it check the configuration.
+    pub(crate) fn describe(&self) -> Result<Description, Failure> {
         self.require(&["config", "check"], "`config check`", RUN_TIMEOUT)?;
         let (status, output) = self.run(&["node", "--describe"], RUN_TIMEOUT)?;
-        if status.code() == Some(EXIT_USAGE.into()) {
-            return Ok(None);
-        }
         // A program may print lines of its own.
         let next = output.lines().find_map(|line| serde_json::from_str::<Description>(line).ok());
-        next.filter(|_| status.success()).map(Some).ok_or_else(|| {
+        next.filter(|_| status.success()).ok_or_else(|| {
             Failure::refused(format!("it does not describe a node ({status}): {}", quoted(&output)))
         })
     }

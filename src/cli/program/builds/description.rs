@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use quorate_admin::upgrade::UpgradeState;
 use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
-use quorate_base::frame::levels::{NEWEST_LEVEL, UNDESCRIBED_LEVEL};
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_machine::service::Service;
 use quorate_runtime::node::process::{Running, stored_level};
 use quorate_sdk::config::{Settings, Value};
@@ -22,9 +22,9 @@ pub(crate) struct Description {
     keys: BTreeMap<String, String>,
     /// The room for each limit.
     room: BTreeMap<String, u64>,
-    /// The release has `node --verify`, and keeps a copy of itself once it has served.
-    #[serde(default)]
-    pub(super) keeps_builds: bool,
+    /// Always true. A node of release 0.1.8 reads it from its next program.
+    #[serde(skip_deserializing)]
+    keeps_builds: bool,
 }
 
 impl Description {
@@ -114,7 +114,7 @@ fn how_to_change(key: &str, running: &Running) -> String {
 }
 
 /// Fails if the cluster needs a higher feature level than `supported`.
-pub(super) fn check_level(supported: u64, running: &Running) -> Result<(), String> {
+fn check_level(supported: u64, running: &Running) -> Result<(), String> {
     let needed = running.status.upgrade.as_ref().map_or(0, |upgrade| {
         let is_finalizing = upgrade.state == UpgradeState::Finalizing;
         if is_finalizing { upgrade.newest_level } else { upgrade.feature_level }
@@ -122,13 +122,9 @@ pub(super) fn check_level(supported: u64, running: &Running) -> Result<(), Strin
     require_level(supported, needed)
 }
 
-/// The same for the data of a node that may be down. `None` describes a release before 0.1.4.
-pub(crate) fn check_stored_level(
-    next: Option<&Description>,
-    settings: &Settings,
-) -> Result<(), Failure> {
-    let supported = next.map_or(UNDESCRIBED_LEVEL, |it| it.feature_level);
-    require_level(supported, stored_level(settings)).map_err(Failure::refused)
+/// The same for the data of a node that may be down.
+pub(crate) fn check_stored_level(next: &Description, settings: &Settings) -> Result<(), Failure> {
+    require_level(next.feature_level, stored_level(settings)).map_err(Failure::refused)
 }
 
 fn require_level(supported: u64, needed: u64) -> Result<(), String> {

@@ -10,7 +10,6 @@ use std::{env, fs, io};
 
 use quorate_admin::protocol::response::RestartCheck;
 use quorate_admin::terminal::complain;
-use quorate_base::frame::levels::UNDESCRIBED_LEVEL;
 use quorate_base::text::escape;
 use quorate_data::flags::ConfigFlags;
 use quorate_data::node::admin::Admin;
@@ -18,7 +17,7 @@ use quorate_runtime::node::process::{Running, Successor, Task, Verdict};
 use quorate_sdk::config::Settings;
 
 use super::candidate::{Candidate, REPLAY_TIMEOUT, execute};
-use super::description::{check_level, fixed_keys};
+use super::description::fixed_keys;
 use super::file::{checksum, is_running, own_checksum};
 use super::store::Builds;
 use super::table::Event;
@@ -43,16 +42,13 @@ pub(crate) struct NextProgram {
 /// A program that has passed its check.
 pub(super) struct Checked {
     pub(super) path: PathBuf,
-    /// Its release is 0.1.5 or later.
-    pub(super) keeps_builds: bool,
     pub(super) replay_time: Duration,
 }
 
 impl Checked {
     /// Replaces this process. Returns only after a failure.
     pub(super) fn execute(&self, builds: Option<&Builds>) -> Failure {
-        // An earlier release would never cancel the alarm.
-        if self.keeps_builds && builds.is_some_and(|builds| builds.is_new(&self.path)) {
+        if builds.is_some_and(|builds| builds.is_new(&self.path)) {
             return execute(&self.path, start_deadline::patience(self.replay_time));
         }
         execute(&self.path, Duration::ZERO)
@@ -92,22 +88,13 @@ impl NextProgram {
 
     fn find_obstacle(&self, path: &Path, running: &Running) -> Result<RestartCheck, Failure> {
         let candidate = Candidate { path, config_flags: &self.config_flags };
-        let description = candidate.describe()?;
-        let fits = match &description {
-            Some(next) => next.continues(&self.keys, running),
-            None => check_level(UNDESCRIBED_LEVEL, running),
-        };
-        fits.map_err(Failure::refused)?;
-        let keeps_builds = description.as_ref().is_some_and(|it| it.keeps_builds);
-        if let Some(builds) = &self.builds {
-            builds.check_start(path, keeps_builds).map_err(Failure::refused)?;
-        }
+        candidate.describe()?.continues(&self.keys, running).map_err(Failure::refused)?;
         let same_build = is_running(path);
         let task = running.task;
         if task == Task::KeepResults {
             Admin(&self.admin_socket).snapshot_showing(REPLAY_TIMEOUT, |_| {})?;
         }
-        let verifies = keeps_builds && task != Task::KeepResults;
+        let verifies = task != Task::KeepResults;
         let replay_time = match task {
             _ if same_build => Duration::ZERO,
             Task::Restart => candidate.replay(verifies)?,
@@ -115,13 +102,13 @@ impl NextProgram {
         };
         // Such a node only has to decline the installed build, which is not worth a restart.
         if let Some(builds) = self.builds.as_ref().filter(|_| same_build && task != Task::Restart) {
-            builds.go_back_to(path, true).map_err(Failure::host("recording the roll-back"))?;
+            builds.go_back_to(path).map_err(Failure::host("recording the roll-back"))?;
         }
         *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((task, Checked { path: path.to_owned(), keeps_builds, replay_time }));
+            Some((task, Checked { path: path.to_owned(), replay_time }));
         Ok(RestartCheck {
             passed: true,
-            forwards: description.is_some(),
+            forwards: true,
             same_build,
             running: own_checksum(),
             next: if same_build { own_checksum() } else { checksum(path) },
@@ -138,13 +125,10 @@ impl NextProgram {
         }
         let checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner).take();
         let checked = checked.map(|(_, checked)| checked);
-        let next = checked.unwrap_or_else(|| Checked {
-            path: self.path.clone(),
-            keeps_builds: true,
-            replay_time: Duration::ZERO,
-        });
+        let next = checked
+            .unwrap_or_else(|| Checked { path: self.path.clone(), replay_time: Duration::ZERO });
         if let Some(builds) = &self.builds
-            && let Err(error) = builds.leave_for(&next.path, next.keeps_builds)
+            && let Err(error) = builds.leave_for(&next.path)
         {
             complain(&format_args!("warning: cannot record the change of build: {error}"));
         }
@@ -181,7 +165,7 @@ impl Successor for NextProgram {
         if let Some((Task::RollBack | Task::KeepResults, next)) = &*checked
             && let Some(builds) = &self.builds
         {
-            match builds.go_back_to(&next.path, next.keeps_builds) {
+            match builds.go_back_to(&next.path) {
                 Ok(path) => _ = self.chosen.set(path.to_owned()),
                 Err(error) => {
                     complain(&format_args!("warning: cannot record the roll-back: {error}"));

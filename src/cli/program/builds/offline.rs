@@ -60,17 +60,14 @@ fn switch(config: &ConfigFlags, keeps_results: bool) -> Result<(), Failure> {
     let path = path.ok_or_else(|| Failure::refused(builds.how_to_go_back()))?;
     let candidate = Candidate { path, config_flags: &config.arguments() };
     let check = || {
-        let description = candidate.describe()?;
-        check_stored_level(description.as_ref(), &settings)?;
-        let keeps_builds = description.is_some_and(|it| it.keeps_builds);
-        builds.check_start(path, keeps_builds).map_err(Failure::refused)?;
+        check_stored_level(&candidate.describe()?, &settings)?;
         if !is_same_build(path, &builds.serving) {
             // The replay also stops at a service version that the build lacks.
-            candidate.replay_back(keeps_builds && !keeps_results)?;
+            candidate.replay_back(!keeps_results)?;
         }
-        Ok(keeps_builds)
+        Ok(())
     };
-    let keeps_builds = check().map_err(|failure: Failure| failure.at(path))?;
-    builds.go_back_to(path, keeps_builds).map_err(Failure::host("changing the build"))?;
+    check().map_err(|failure: Failure| failure.at(path))?;
+    builds.go_back_to(path).map_err(Failure::host("changing the build"))?;
     Ok(())
 }

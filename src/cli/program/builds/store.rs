@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use quorate_data::host::layout::{self, CONFIG_DIR};
+use quorate_io::disk::allocation::allocate_as_written;
 use quorate_io::disk::files::is_on_volume_of;
 use quorate_io::disk::unfinished::UnfinishedPath;
 use quorate_io::memory::hot_tier::free_bytes;
@@ -164,11 +165,6 @@ impl Builds {
         self.facts().kept_by_install(self.number(Path::new(OWN_PROGRAM)).unwrap_or(Build::MAX))
     }
 
-    /// Refuses a release before 0.1.5 that root has yet to put back, because it cannot run as a copy.
-    pub(super) fn check_start(&self, path: &Path, keeps_builds: bool) -> Result<(), String> {
-        if path == self.replaced && !keeps_builds { Err(self.how_to_go_back()) } else { Ok(()) }
-    }
-
     /// Whether an operator has rolled back from the installed file.
     pub(crate) fn is_declined(&self) -> bool {
         self.names_installed(DECLINED)
@@ -185,26 +181,23 @@ impl Builds {
         format!("it has kept no earlier build; {step} on each host, and then run `{command}`")
     }
 
-    /// The command for the earlier program, once it is installed. Release 0.1.4 has no `--roll-back`,
-    /// and does not find the installed configuration.
-    pub(crate) fn command_to_go_back(&self) -> String {
+    /// The command for the earlier program, once it is installed.
+    pub(crate) fn command_to_go_back(&self) -> &'static str {
         if self.previous.exists() {
-            return "quorate restart --cluster --roll-back".to_owned();
+            "quorate restart --cluster --roll-back"
+        } else {
+            "quorate restart --cluster --keep-limits"
         }
-        format!("quorate restart --cluster --keep-limits --config {CONFIG_DIR}/{}.toml", self.name)
     }
 
     /// Makes the unit start `earlier`, without a trial. Returns the file that the unit starts.
-    pub(super) fn go_back_to(&self, earlier: &Path, keeps_builds: bool) -> io::Result<&Path> {
+    pub(super) fn go_back_to(&self, earlier: &Path) -> io::Result<&Path> {
         let _lock = self.lock()?;
         // First, so that no start after a crash takes the installed build for a staged one.
         if earlier != self.installed {
             self.mark_installed(DECLINED)?;
         }
         self.take_failure();
-        if !keeps_builds {
-            return self.retire().map(|()| self.installed.as_path());
-        }
         if !is_same_build(earlier, &self.serving) {
             match self.copy(earlier) {
                 // The disk may be full.
@@ -216,14 +209,10 @@ impl Builds {
     }
 
     /// Records that this process is about to execute `next`.
-    pub(super) fn leave_for(&self, next: &Path, keeps_builds: bool) -> io::Result<()> {
+    pub(super) fn leave_for(&self, next: &Path) -> io::Result<()> {
         // The next process must not take this restart for a crash.
         self.allow_trial();
         self.mark_installed(if next == self.installed { TRIED } else { DECLINED })?;
-        if !keeps_builds {
-            // A release before 0.1.5 would never replace the copy, so the unit must start that release itself.
-            return self.retire();
-        }
         if self.is_new(next) {
             // Written first, because a build that crashes says nothing.
             self.record_failure(
@@ -319,6 +308,7 @@ impl Builds {
     /// Returns a durable copy under a temporary name.
     fn copy(&self, from: &Path) -> io::Result<UnfinishedPath> {
         let part = UnfinishedPath::new(self.directory.join("part"));
+        allocate_as_written(&File::create(part.path())?);
         fs::copy(from, part.path())?;
         File::open(part.path())?.sync_all()?;
         Ok(part)

@@ -37,13 +37,10 @@ pub(crate) fn begin(builds: &Builds, config: &ConfigFlags) -> Option<String> {
         && builds.select(Event::Start) == Some(builds.installed.as_path())
     {
         let candidate = Candidate { path: &builds.installed, config_flags: &config.arguments() };
-        let passed = candidate.describe().and_then(|description| {
-            let keeps_builds = description.is_some_and(|it| it.keeps_builds);
-            let replay_time = candidate.replay(keeps_builds)?;
-            builds
-                .leave_for(candidate.path, keeps_builds)
-                .map_err(Failure::host("recording the trial"))?;
-            Ok(Checked { path: candidate.path.to_owned(), keeps_builds, replay_time })
+        let passed = candidate.describe().and_then(|_| {
+            let replay_time = candidate.replay(true)?;
+            builds.leave_for(candidate.path).map_err(Failure::host("recording the trial"))?;
+            Ok(Checked { path: candidate.path.to_owned(), replay_time })
         });
         let failure = passed.map_or_else(|failure| failure, |next| next.execute(Some(builds)));
         if builds.reject_installed(&failure.to_string()).is_err() {

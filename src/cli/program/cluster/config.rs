@@ -9,7 +9,7 @@ use serde_json::json;
 
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate_base::text::{escape, spelling};
+use quorate_base::text::escape;
 use quorate_sdk::config::{
     ConfigErrors, Rule, SERVICES, Settings, reference_json, reference_markdown, settings_json,
     settings_toml,
@@ -128,7 +128,7 @@ fn is_plausible_service(settings: &Settings) -> bool {
     let name = settings.service_name();
     match quorate_data::node::local_node::stored_service(settings) {
         Some(owner) => owner == name,
-        None => SERVICES.iter().all(|built_in| spelling::distance(name, built_in) > 1),
+        None => SERVICES.iter().all(|built_in| strsim::osa_distance(name, built_in) > 1),
     }
 }
 

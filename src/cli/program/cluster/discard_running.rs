@@ -47,12 +47,11 @@ pub(super) fn run(
     node: Admin<'_>,
     confirmation: Confirmation,
     found: SurplusState,
-    all: bool,
     deadline: &Deadline,
 ) -> Outcome {
     let status = node.status()?;
     let own = &status.identity;
-    let all = all || found.is_whole_log;
+    let all = found.is_whole_log;
     let forks = if found.is_apart { since_fork::of_running(node, deadline) } else { Vec::new() };
     let agree = || {
         confirmation.ask(&own.name, |out| {

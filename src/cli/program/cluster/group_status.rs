@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_admin::client::decode;
-use quorate_admin::group::{GroupStatus, MemberRow, Observation};
-use quorate_admin::members::{Member, Members};
-use quorate_admin::protocol::{Refusal, Request, Route};
-use quorate_admin::status::{Build, Role, Status};
+use quorate_admin::group::{GroupStatus, MemberRow};
+use quorate_admin::protocol::{Request, Route};
+use quorate_admin::status::{Build, Role};
+use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::{Screen, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
-use quorate_data::node::admin::{Admin, Target};
+use quorate_data::node::admin::Target;
 use quorate_data::node::unanswered::Unanswered;
 use serde_json::{Value, json};
 
@@ -64,29 +64,8 @@ pub(super) fn run(target: &Target, json: bool, watch: bool) -> Outcome {
 pub(super) fn fetch(target: &Target) -> Result<(GroupStatus, Value), Failure> {
     let reply = target.admin().0.ask(&Request::Group, Route::Direct);
     let reply = reply.map_err(|error| Unanswered::from(error).failure(target.address()))?;
-    if let Err(Refusal::UnknownCommand(_)) = reply {
-        let table = of_older_node(target.admin())?;
-        let answer = json!(table);
-        return Ok((table, answer));
-    }
     let answer: Value = target.admin().accept(reply)?;
     Ok((decode(&answer)?, answer))
-}
-
-/// The table of a node whose release lacks the command `group`: from its status and the leader's.
-fn of_older_node(node: Admin<'_>) -> Result<GroupStatus, Failure> {
-    let own = node.status()?;
-    let leader: Option<Status> = node.try_leader(&Request::Status)?;
-    let list: Members = node.ask(&Request::Members)?;
-    let observe = |member: Member| {
-        let mut statuses = [Some(&own), leader.as_ref()].into_iter().flatten();
-        let status = statuses.find(|status| status.identity.node == member.node);
-        let reachable = status.is_some() || own.present.contains(&member.node);
-        Observation { member, status, reachable, silent_ms: None, feature_level: None }
-    };
-    let members = list.members.into_iter().map(|located| located.member);
-    let observed: Vec<_> = members.map(observe).collect();
-    Ok(GroupStatus::new(&own, false, &observed, Timestamp::now()))
 }
 
 fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
@@ -101,21 +80,7 @@ fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
     print_table(out, &rows)?;
     super::site::print(out, &table.sites)?;
     if !table.members_asked && table.members.len() > 1 {
-        writeln!(out, "For more details, ask an upgraded node that has keys.certificate.")?;
-    }
-    Ok(())
-}
-
-/// Prints rows with their columns aligned.
-pub(crate) fn print_table<const N: usize>(
-    out: &mut dyn Write,
-    rows: &[[String; N]],
-) -> io::Result<()> {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: Vec<_> = (0..N).map(|column| width(column).unwrap_or(0)).collect();
-    for row in rows {
-        let padded = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
-        writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())?;
+        writeln!(out, "For more details, ask a node that has keys.certificate.")?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use quorate_admin::terminal::complain;
 use quorate_base::frame::members::sites::SiteName;
-use quorate_base::text::{escape, read_to_string_lossy};
+use quorate_base::text::{escape, read_to_string};
 use quorate_sdk::config::{
     ConfigErrors, MemberLine, MemberLineError, OtherColumn, line_error, read_member_list,
 };
@@ -93,7 +93,7 @@ fn check_other_column(path: &Path, column: &OtherColumn) -> Result<(), ConfigErr
 }
 
 fn read_with_columns(path: &Path) -> Result<(Vec<ListedNode>, Vec<OtherColumn>), MemberFileError> {
-    let text = File::open(path).and_then(|file| read_to_string_lossy(file, FILE_BYTES_MAX));
+    let text = File::open(path).and_then(|file| read_to_string(file, FILE_BYTES_MAX));
     let text = text.map_err(MemberFileError::Unreadable)?;
     let note = |line, note| complain(&format_args!("{}:{line}: {note}", escape::path(path)));
     let list = read_member_list(path, &text, note).map_err(MemberFileError::Invalid)?;

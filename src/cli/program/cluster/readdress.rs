@@ -108,10 +108,7 @@ fn editable_text(path: &Path) -> io::Result<String> {
     let bytes = fs::read(links::target(path)?)?;
     let decoded = quorate_base::text::read_to_string(&bytes[..], bytes.len())?;
     let same_lines = |raw: &String| raw.lines().count() == decoded.lines().count();
-    Ok(String::from_utf8(bytes)
-        .ok()
-        .filter(|raw| !raw.contains('\0') && same_lines(raw))
-        .unwrap_or(decoded))
+    Ok(String::from_utf8(bytes).ok().filter(same_lines).unwrap_or(decoded))
 }
 
 /// A line `field = "…"` with another string between the quotes.

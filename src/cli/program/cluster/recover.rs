@@ -13,18 +13,18 @@ use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_data::node::admin::NodeFlags;
 use quorate_data::program::Program;
+use quorate_data::recovery::accept_loss;
 use quorate_data::recovery::confirmation::Confirmation;
-use quorate_data::recovery::stopped_node::{force_stopped, look, survey_with_forks};
+use quorate_data::recovery::stopped_node::{force_stopped, survey_with_forks};
 use quorate_data::restore::{Job, Purpose, SourceFlags};
-use quorate_data::{recovery::accept_loss, recovery::discard};
 use quorate_io::net::peer::Peer;
 use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
-use quorate_runtime::node::survivor::{ForcedRecoveryError, Survey};
+use quorate_runtime::node::recovery::force_new_cluster::{ForcedRecoveryError, Survey};
 use quorate_sdk::config::{Settings, units};
 use serde_json::json;
 
-use super::{delta_control, discard_running, recover_running, site};
+use super::{delta_control, recover_running, site};
 use crate::failure::{Failure, Outcome};
 
 /// Continue the cluster from this node's log, a backup or a chosen point
@@ -35,43 +35,32 @@ use crate::failure::{Failure, Outcome};
 /// exits with 1 and changes nothing if the cluster can go on without it, or if you do not confirm. A
 /// running node restarts within its process, and then leads.
 #[derive(clap::Args)]
-#[allow(clippy::struct_excessive_bools)] // each is a flag of its own
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
     /// Continue from this backup or old data directory; the node must be stopped
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["discard", "overwrite", "required_nodes", "rebuild_state", "accept_loss"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["overwrite", "required_nodes", "rebuild_state"])]
     from: Option<PathBuf>,
     #[command(flatten)]
     source: SourceFlags,
     /// Keep this node's log even if another is newer, or serves again when this node starts
-    #[arg(long, conflicts_with = "discard")]
+    #[arg(long)]
     overwrite: bool,
     /// On a running node: refuse unless this many voters answer; above 1, they all vote again
     /// [default: 1]
-    #[arg(long, value_name = "N", conflicts_with = "discard",
+    #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u16).range(1..=NODES_MAX as i64))]
     required_nodes: Option<u16>,
     /// Treat these nodes as down although they cannot be polled or their ports are open
-    #[arg(long, value_name = "IDS", conflicts_with = "discard", value_delimiter = ',',
+    #[arg(long, value_name = "IDS", value_delimiter = ',',
           value_parser = clap::value_parser!(u16).range(..NODES_MAX as i64))]
     assume_down: Vec<u16>,
-    /// Instead, discard this node's divergent entries so that it can rejoin the running cluster
-    #[arg(long, hide = true)]
-    discard: bool,
-    /// With --discard: discard the whole log, and fetch it again from the cluster
-    #[arg(long, requires = "discard", hide = true)]
-    all: bool,
     /// Instead, replay the log of a stopped node whose state has diverged
-    #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes"])]
+    #[arg(long, conflicts_with_all = ["overwrite", "required_nodes"])]
     rebuild_state: bool,
     /// With --rebuild-state: keep this build's results before this entry, and replay from there
     #[arg(long, value_name = "SEQUENCE", requires = "rebuild_state")]
     from_entry: Option<NonZeroU64>,
-    /// Instead, let the only voter start again without the synced entries that it has lost
-    #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes", "rebuild_state", "assume_down"], hide = true)]
-    accept_loss: bool,
-
     /// On a running node: wait this long for the plan and the result, not counting the confirmation
     #[arg(long, value_name = "TIME", default_value_t = 600, value_parser = units::seconds)]
     wait: u64,
@@ -97,19 +86,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
             confirmation,
         );
     }
-    if args.accept_loss {
-        return accept_loss::run(target.local_settings("--accept-loss")?, confirmation, program);
-    }
     let runs = target.runs(&deadline)?;
-    if args.discard {
-        let settings = target.local_settings("--discard")?;
-        if let Some(found) = discard_running::surplus(target.admin(), &deadline)? {
-            return discard_running::run(target.admin(), confirmation, found, args.all, &deadline);
-        }
-        quorate_data::node::local_node::require_files(settings)?;
-        let found = look(settings, program.service(&settings.group), args.all)?;
-        return discard::run(settings, confirmation, program, &found);
-    }
     let node = target.admin();
     let agree = |plan: &Plan| confirmation.ask(&plan.name, |out| write!(out, "{plan}"));
     if runs {
@@ -119,10 +96,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         }
         let sites = site::Caller { node, deadline: &deadline, json: confirmation.json };
         if !args.overwrite && args.required_nodes.is_none() && sites.is_at_standby_site() {
-            return sites.run(&site::Action::TakeOver {
-                assume_down: args.assume_down.clone(),
-                yes: confirmation.yes,
-            });
+            return sites.take_over(&args.assume_down, confirmation.yes);
         }
         let request = PlanRequest {
             required: args.required_nodes,

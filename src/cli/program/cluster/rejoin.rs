@@ -20,8 +20,8 @@ use quorate_data::restore::purpose::NO_LEADER;
 use quorate_data::restore::{Job, Purpose, SourceFlags};
 use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
+use quorate_runtime::node::recovery::force_new_cluster::ForcedRecoveryError;
 use quorate_runtime::node::recovery::peers::Peers;
-use quorate_runtime::node::survivor::ForcedRecoveryError;
 use quorate_sdk::config::{Settings, units};
 use serde_json::json;
 
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let node = target.admin();
     if let Some(name) = args.site {
         let sites = site::Caller { node, deadline: &deadline, json: confirmation.json };
-        return sites.run(&site::Action::Rejoin { name, yes: confirmation.yes });
+        return sites.rejoin(name, confirmation.yes);
     }
     if let Some(from) = &args.from {
         let settings = target.local_settings("--from")?;
@@ -82,7 +82,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         is_apart || node.status().is_ok_and(|status| status.health.is_some_and(|it| it.ready))
     });
     if let Some(found) = discard_running::surplus(node, &deadline)? {
-        return discard_running::run(node, confirmation, found, false, &deadline);
+        return discard_running::run(node, confirmation, found, &deadline);
     }
     node.ask::<SurplusState>(&Request::Surplus)?;
     let status = node.status()?;
@@ -113,7 +113,7 @@ fn rejoin_stopped(
         Some(Err(error)) => complain(&format_args!("the node's data cannot be used: {error}")),
         None => {}
     }
-    set_aside::empty(settings, confirmation, |_| Ok(set_aside::SERVED.to_owned()))
+    set_aside::empty(settings, confirmation)
 }
 
 /// Whether an empty data directory removes the cause. It does not help a wrong program or a failing host.

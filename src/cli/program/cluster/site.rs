@@ -13,7 +13,6 @@ use quorate_admin::sites::{Site, SiteList};
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::frame::members::sites::SiteName;
-use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_data::node::admin::{Admin, NodeFlags};
 use quorate_data::recovery::confirmation::ask_operator;
@@ -45,36 +44,14 @@ pub(crate) struct Args {
 }
 
 #[derive(clap::Subcommand)]
-pub(super) enum Action {
+enum Action {
     /// Show each site and its lag
-    #[command(alias = "status")]
     List,
     /// Move the votes and the leadership to a site, without loss
     Switch {
         /// The site
         #[arg(value_parser = site_name)]
         name: SiteName,
-    },
-    /// Force this node's site to continue after the active site is lost
-    #[command(hide = true)]
-    TakeOver {
-        /// Treat these nodes as down, as `recover` does
-        #[arg(long, value_name = "IDS", value_delimiter = ',',
-              value_parser = clap::value_parser!(u16).range(..NODES_MAX as i64))]
-        assume_down: Vec<u16>,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
-    },
-    /// After a take-over, make a site's returning members discard their extra entries and follow
-    #[command(hide = true)]
-    Rejoin {
-        /// The lost site, or the active one if a member of it has another history
-        #[arg(value_parser = site_name)]
-        name: SiteName,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
     },
     /// Rename a site
     Rename {
@@ -121,25 +98,21 @@ pub(super) struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    pub(super) fn run(&self, action: &Action) -> Outcome {
-        let mut object = json!({});
-        let done = match action {
-            Action::List => {
-                self.warn_if_out_of_date();
-                true
-            }
-            Action::Switch { name } => self.switch(*name).map(|()| true)?,
-            Action::TakeOver { assume_down, yes } => {
-                self.take_over(assume_down, *yes, &mut object)?
-            }
-            Action::Rejoin { name, yes } => self.rejoin(*name, *yes, &mut object)?,
+    fn run(&self, action: &Action) -> Outcome {
+        match action {
+            Action::List => self.warn_if_out_of_date(),
+            Action::Switch { name } => self.switch(*name)?,
             Action::Rename { old, new } => {
                 self.node
                     .commit_change(&Request::RenameSite(*old, *new), self.deadline.remaining())?;
                 self.wait_for(new.as_str(), NOTICE_TIME, |_| true);
-                true
             }
-        };
+        }
+        self.report(json!({}), true)
+    }
+
+    /// Prints the sites, unless the operator has declined. The JSON adds them to `object`.
+    fn report(&self, mut object: Value, done: bool) -> Outcome {
         let sites = self.sites()?;
         object["sites"] = json!(sites);
         Ok(with_stdout(|out| {
@@ -229,12 +202,11 @@ impl Caller<'_> {
         }
     }
 
-    /// Returns whether the operator has agreed. Puts the plan and the new generation into `object`.
-    fn take_over(&self, down: &[u16], yes: bool, object: &mut Value) -> Result<bool, Failure> {
+    /// Forces this node's site to continue after the active site is lost.
+    pub(super) fn take_over(&self, down: &[u16], yes: bool) -> Outcome {
         let own = self.node.status()?.identity.node;
         let site = self.sites()?.into_iter().find(|site| site.members.contains(&own));
-        let site =
-            site.ok_or_else(|| Failure::refused("this node has no site; use `quorate recover`"))?;
+        let site = site.ok_or_else(|| Failure::refused("this node has no site"))?;
         let is_leaderless = || self.node.status().is_ok_and(|status| !status.quorum);
         self.deadline.poll_at_most(NOTICE_TIME, POLL_INTERVAL, is_leaderless);
         let request = PlanRequest { down: down.to_vec(), ..PlanRequest::default() };
@@ -243,7 +215,7 @@ impl Caller<'_> {
         let agreed = self.agrees(yes, &site.name, |out| show(out, &site, &plan))?;
         let confirm = || recover_running::confirm(self.node, &token, self.deadline);
         let opened = agreed.then(confirm).transpose()?;
-        *object = json!(plan);
+        let mut object = json!(plan);
         object["opened"] = json!(opened);
         let all_vote = |site: &Site| {
             let mut expected =
@@ -253,11 +225,11 @@ impl Caller<'_> {
         if agreed && !self.wait_for(&site.name, Duration::MAX, all_vote) {
             complain(&"warning: the site serves, but some of its members do not vote yet");
         }
-        Ok(agreed)
+        self.report(object, agreed)
     }
 
-    /// Returns whether the operator has agreed. Puts what each side holds into `object`.
-    fn rejoin(&self, lost: SiteName, yes: bool, object: &mut Value) -> Result<bool, Failure> {
+    /// Makes the returning members of a site discard their extra entries and follow.
+    pub(super) fn rejoin(&self, lost: SiteName, yes: bool) -> Outcome {
         let name = lost.as_str();
         let sites = self.sites()?;
         let may_rejoin =
@@ -272,7 +244,7 @@ impl Caller<'_> {
         } else {
             quorate_data::recovery::since_fork::of_running(self.node, self.deadline)
         };
-        object["since_fork"] = json!(forks);
+        let object = json!({ "since_fork": forks });
         let silent: Vec<_> =
             site.members.iter().filter(|it| !site.reachable.contains(it)).collect();
         let plan = |out: &mut dyn Write| {
@@ -290,11 +262,11 @@ impl Caller<'_> {
             )
         };
         if !self.agrees(yes, name, plan)? {
-            return Ok(false);
+            return self.report(object, false);
         }
         self.node.commit_change(&Request::RejoinSite(lost), self.deadline.remaining())?;
         if self.wait_for(name, Duration::MAX, |site| site.ready && site.other_history.is_empty()) {
-            return Ok(true);
+            return self.report(object, true);
         }
         Err(Failure::refused(format!(
             "site {name} is not ready yet. Its members rejoin once they run and reach the leader; \

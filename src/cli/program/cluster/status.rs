@@ -45,7 +45,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
     /// Show every member in one table; exit with 1 if the cluster has no quorum
-    #[arg(long = "cluster", alias = "group", conflicts_with = "is_leader")]
+    #[arg(long = "cluster", conflicts_with = "is_leader")]
     group: bool,
     /// Print nothing; exit with 0 if the node is the leader, otherwise with 1
     #[arg(long)]
@@ -67,8 +67,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return Ok(show(args.json, true, || sample(&target), watch_header));
     }
     let node = target.admin();
-    let answer: Value = match node.0.ask(&Request::Status, Route::Direct).map_err(Unanswered::from)
-    {
+    // A health check must not wait for a busy core.
+    let request = if args.is_leader { Request::Status } else { Request::FreshStatus };
+    let answer: Value = match node.0.ask(&request, Route::Direct).map_err(Unanswered::from) {
         Ok(reply) => node.accept(reply)?,
         Err(Unanswered::NotRunning) if args.is_leader => return Ok(EXIT_FINDINGS),
         Err(error) => return Err(error.failure(target.address())),

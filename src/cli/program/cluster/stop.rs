@@ -32,7 +32,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
     /// Stop all nodes, each with the same log on disk, except those with another history
-    #[arg(long = "cluster", alias = "group")]
+    #[arg(long = "cluster")]
     group: bool,
     /// Wait this long for the stop; a node waits up to 10 s each for its disk and for the other nodes
     #[arg(long, value_name = "TIME", default_value_t = 30, value_parser = units::seconds)]

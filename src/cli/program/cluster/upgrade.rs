@@ -5,16 +5,15 @@ use std::time::Duration;
 
 use quorate_admin::deadline::Deadline;
 use quorate_admin::session_names::{CHOOSE_EXPIRY, INHERITED_FORGET};
+use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_admin::upgrade::{UpgradeState, UpgradeStatus};
 use quorate_base::error::EXIT_DONE;
-use quorate_base::frame::levels::Capability;
 use quorate_base::text::{counted, escape};
 use quorate_data::node::admin::{Admin, NodeFlags};
 use quorate_sdk::config::units;
 use serde_json::json;
 
-use super::group_status::print_table;
 use crate::failure::Outcome;
 
 /// Show the releases in the cluster, or finalize an upgrade
@@ -33,11 +32,11 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Show each member's release, older edges and clients, and what finalizing will enable
+    /// Show the releases of the members and the edges, and what finalizing will enable
     Status,
     /// Enable the features of the new release; this cannot be undone
     ///
-    /// Exits with 1 if a member or a connected edge runs an older release, or if the wait ends first.
+    /// Exits with 1 if a member runs an older release, or if the wait ends first.
     Finalize {
         /// Wait this long for a leader, for all members, and for the result
         #[arg(long, value_name = "TIME", default_value_t = 30, value_parser = units::seconds)]
@@ -51,9 +50,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Action::Finalize { wait } => {
             let (target, deadline) = args.node.target_within(wait)?;
             let status = target.admin().finalize_upgrade(Duration::from_secs(wait))?;
-            if Capability::OwnedNames.is_enabled_at(status.feature_level) {
-                warn_of_inherited_names(&deadline);
-            }
+            warn_of_inherited_names(&deadline);
             status
         }
     };
@@ -106,20 +103,9 @@ fn print(out: &mut dyn Write, status: &UpgradeStatus) -> io::Result<()> {
     let edges = edges
         .map(|edge| cells([&edge.location, edge.release.as_deref().unwrap_or("not connected")]));
     table(out, ["EDGE", "RELEASE"], edges)?;
-    let clients = status.old_clients.iter();
-    let clients = clients.map(|client| cells([&client.session.to_string(), &client.address]));
-    table(out, ["SESSION OF AN OLDER CLIENT", "ADDRESS"], clients)?;
-    let unlisted =
-        status.old_client_count.unwrap_or(0).saturating_sub(status.old_clients.len() as u64);
-    if unlisted > 0 {
-        writeln!(out, "and {unlisted} more")?;
-    }
     if status.edges.is_none() {
         let node = status.node;
-        writeln!(
-            out,
-            "\nThis is the view of node {node}. For edges and clients, ask an upgraded leader."
-        )?;
+        writeln!(out, "\nThis is the view of node {node}. For the edges, ask an upgraded leader.")?;
     }
     list(out, "Finalizing will enable:", &status.enables)?;
     list(out, "Finalizing has to wait:", &status.blockers)?;

@@ -1,7 +1,7 @@
 //! `quorate drill`: runs an isolated copy of a cluster on this host, for rehearsals.
 //!
 //! `start` backs up the source, writes the files of a new cluster (`layout`, `files`), restores the
-//! backup into one voter with `restore --as-new-cluster`, and starts the nodes (`nodes`). That restore
+//! backup into one voter as a new cluster, and starts the nodes (`nodes`). That restore
 //! erases the member lists in the copied log, so the nodes never learn the real addresses.
 //!
 //! The files have the key `group.drill`, so the isolation also holds for a node that an operator
@@ -19,8 +19,8 @@ pub(crate) mod start;
 use std::path::PathBuf;
 
 use quorate_base::text::escape;
-use quorate_data::flags;
 use quorate_data::program::Program;
+use quorate_data::{flags, restore};
 
 pub(crate) use self::directory::Membership;
 use crate::failure::{Outcome, print_line};
@@ -38,6 +38,9 @@ pub(crate) enum Args {
     ///
     /// Exits with 2 and changes nothing if the directory is not a drill.
     End(DirFlag),
+    // A step of `start`, which runs it as a process of the drill.
+    #[command(hide = true)]
+    Restore(Box<restore::DrillArgs>),
 }
 
 #[derive(clap::Args)]
@@ -50,6 +53,7 @@ pub(crate) struct DirFlag {
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     match args {
         Args::Start(args) => start::run(args, program),
+        Args::Restore(args) => restore::for_drill(args, program),
         Args::End(DirFlag { dir }) => {
             let killed = directory::end(dir)?;
             let noun = if killed == 1 { "process" } else { "processes" };

@@ -8,6 +8,7 @@ use quorate_data::program;
 use serde_json::{Value, json};
 
 use quorate_admin::status::{Role, Status, VoterStatus};
+use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
@@ -15,7 +16,6 @@ use quorate_base::types::{GroupId, NodeId};
 
 use super::files::{CLIENT_FILE, Node, file_name};
 use super::start::Replayed;
-use crate::cluster::group_status::print_table;
 use crate::failure::print_line;
 
 pub(super) struct Report {
@@ -119,8 +119,5 @@ fn role(status: &Status) -> &'static str {
 /// A path that a shell takes as one word.
 fn shell_word(path: &Path) -> String {
     let text = escape::path(path);
-    if text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        return text.into_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    shlex::try_quote(&text).expect("escaped text has no NUL").into_owned()
 }

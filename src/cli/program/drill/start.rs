@@ -144,7 +144,10 @@ fn back_up(args: &Args, drill: &Membership, file: &Path, to: &Path) -> Result<()
     command.envs(variables.filter(|(name, _)| name.to_string_lossy().starts_with(VARIABLE_PREFIX)));
     command.args(["backup", "--config"]).arg(file).arg("--to").arg(to);
     command.arg(format!("--bytes-per-second={}", args.pace.bytes_per_second));
-    step("backup", command).map(drop)
+    // A drill may rehearse the recovery of a node that is cut off, whose backup is whole although the command fails.
+    command.arg("--wait=2");
+    let taken = step("backup", command).map(drop);
+    taken.or_else(|failure| read_manifest(&BesideDisk::new(to)).map(drop).map_err(|_| failure))
 }
 
 /// A window and a largest command that suit the segments of a backup, for one that records neither.
@@ -157,7 +160,7 @@ fn fitting_sizes(backup: &Manifest) -> Pairs {
     sizes.map(|(key, bytes)| (key.to_owned(), bytes.to_string())).into()
 }
 
-/// `restore` accepts the backup of a service that this program cannot run, but a drill must run it.
+/// The restore accepts the backup of a service that this program cannot run, but a drill must run it.
 fn check_service(
     backup: &BesideDisk,
     manifest: &Manifest,
@@ -176,7 +179,7 @@ fn check_service(
 
 /// The size of the archives' segments after the end of the backup.
 fn archived_bytes(archives: &[PathBuf], backup: &Manifest) -> u64 {
-    // `restore` reports an archive that cannot be read.
+    // The restore reports an archive that cannot be read.
     let bases = archives.iter().flat_map(|archive| list_segments(archive).unwrap_or_default());
     bases.max().map_or(0, |base| {
         base.0.saturating_add(backup.segment_bytes).saturating_sub(backup.end.position.0)
@@ -184,7 +187,7 @@ fn archived_bytes(archives: &[PathBuf], backup: &Manifest) -> u64 {
 }
 
 fn restore(args: &Args, drill: &Membership, backup: &Path, node: &Node) -> Result<(), Failure> {
-    let mut command = on_node(drill, node, &["restore", "--as-new-cluster", "--yes", "--json"])?;
+    let mut command = on_node(drill, node, &["drill", "restore"])?;
     command.arg("--from").arg(backup);
     for archive in &args.archive {
         command.arg("--archive").arg(archive);

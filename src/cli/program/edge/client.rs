@@ -10,7 +10,7 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_edge::api::client::LocationClient;
-use quorate_edge::api::client_credentials::{ClientOptions, make_client_with_nodes};
+use quorate_edge::api::client_credentials::{ClientOptions, make_client};
 use quorate_edge::api::requests::ClientEnd;
 use quorate_handoff::Claim;
 use quorate_sdk::names::Endpoint;
@@ -144,9 +144,9 @@ fn make(args: &NewArgs) -> Outcome {
         secret: args.secret_file.clone(),
         trust: args.trust.clone(),
         edge: args.edge,
-        nodes: Vec::new(),
+        nodes: args.nodes.clone(),
     };
-    make_client_with_nodes(&options, &args.nodes, &args.to).map_err(Failure::refused)?;
+    make_client(&options, &args.to).map_err(Failure::refused)?;
     let (to, days) = (escape::path(&args.to), args.days);
     Ok(with_stdout(|out| {
         writeln!(out, "{to}: credentials for client {name} of {location}, valid for {days} days")?;

@@ -564,11 +564,9 @@ fn edge_text(edge: &EdgeStatus) -> String {
     if !edge.connected {
         return format!("not connected, no contact for {} s", edge.silent_ms / 1000);
     }
-    let state = match edge.log.as_ref().map(|log| log.end.saturating_sub(log.to)) {
+    match edge.log.as_ref().map(|log| log.end.saturating_sub(log.to)) {
         None => "connected".to_owned(),
         Some(0) => "connected, log copy up to date".into(),
         Some(bytes) => format!("connected, log copy {bytes} bytes behind"),
-    };
-    let note = if edge.ignores_settings { "; too old for module settings" } else { "" };
-    format!("{state}{note}")
+    }
 }

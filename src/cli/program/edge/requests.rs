@@ -235,11 +235,7 @@ fn repository(
             record_commit(caller, location, &commit, then.reload)?;
             if then.reload {
                 ends.extend(all(caller, "location", location, Act::Reload, &then.within)?);
-                print_reload_note(
-                    caller,
-                    location,
-                    ends.iter().all(|(_, told)| told.end.is_done()),
-                );
+                print_reload_note(caller, location);
             }
         }
         RequestEnd::NotDone(_) if is_owner_away(caller, location) => complain(
@@ -273,7 +269,7 @@ fn defer_reset(
     record_commit(caller, location, commit, reload)?;
     complain(&"note: the commit is recorded, but the edge has not checked that it exists");
     if reload {
-        print_reload_note(caller, location, false);
+        print_reload_note(caller, location);
     }
     let end = ClientEnd { end: RequestEnd::Done(commit.into()), charge: None };
     Ok(vec![(location.into(), end)])
@@ -299,31 +295,9 @@ fn edge_of(caller: &LocationCaller, module: &str) -> Option<Edge> {
     caller.edge(&system.fields.location?).ok()?
 }
 
-fn print_reload_note(caller: &LocationCaller, location: &str, is_done: bool) {
-    if let Ok(Some(edge)) = caller.edge(location)
-        && let Some(note) = reload_note(&edge, is_done)
-    {
-        complain(&format!("note: {note}"));
-    }
-}
-
-/// What the operator must know if a reload may not have reached the edge.
-fn reload_note(edge: &Edge, is_done: bool) -> Option<&'static str> {
-    if edge.connected {
-        (!is_done && edge.code.is_none()).then_some(
-            "the edge cannot catch up on a reload before release 0.1.6 and feature level 8; \
-             repeat this command",
-        )
-    } else if edge.reload_id == 0 {
-        Some(
-            "the edge is not connected, and cannot catch up below feature level 8; repeat this \
-             command when it returns",
-        )
-    } else {
-        Some(
-            "the edge is not connected, and reloads when it returns; if its release is older than \
-             0.1.7, repeat this command then",
-        )
+fn print_reload_note(caller: &LocationCaller, location: &str) {
+    if caller.edge(location).is_ok_and(|edge| edge.is_some_and(|edge| !edge.connected)) {
+        complain(&"note: the edge is not connected, and reloads when it returns");
     }
 }
 

@@ -7,6 +7,7 @@ use quorate_admin::deadline::Deadline;
 use quorate_admin::fix_sessions::{FixPage, FixSession};
 use quorate_admin::protocol::Request;
 use quorate_admin::terminal::complain;
+use quorate_admin::terminal::table::print_aligned;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use serde_json::json;
@@ -61,9 +62,8 @@ pub(super) fn run(args: &Args, name: Option<&str>) -> Outcome {
                 json!({"sessions": sessions, "omitted": omitted, "entry": entry, "stale": stale});
             writeln!(out, "{}", escape::json(&object.to_string()))?;
         } else {
-            for line in table(&sessions) {
-                writeln!(out, "{}", escape::text(line.trim_end()))?;
-            }
+            let is_number = |heading: &str| matches!(heading, "NEXT IN" | "NEXT OUT" | "BACKLOG");
+            print_aligned(out, &rows(&sessions), is_number)?;
         }
         Ok(EXIT_DONE)
     })?;
@@ -84,16 +84,10 @@ pub(super) fn run(args: &Args, name: Option<&str>) -> Outcome {
     }
 }
 
-fn table(sessions: &[FixSession]) -> Vec<String> {
-    let names = sessions.iter().map(|session| session.identity.as_str().len());
-    let width = names.fold("IDENTITY".len(), usize::max);
-    let line = |[name, state, inbound, outbound, backlog, suspended]: [&str; 6]| {
-        format!(
-            "{name:width$}  {state:10}  {inbound:>10}  {outbound:>10}  {backlog:>7}  {suspended}"
-        )
-    };
-    let mut lines =
-        vec![line(["IDENTITY", "STATE", "NEXT IN", "NEXT OUT", "BACKLOG", "SUSPENDED"])];
+fn rows(sessions: &[FixSession]) -> Vec<[String; 6]> {
+    let cells = |texts: [&str; 6]| texts.map(|text| escape::text(text).into_owned());
+    let mut rows =
+        vec![cells(["IDENTITY", "STATE", "NEXT IN", "NEXT OUT", "BACKLOG", "SUSPENDED"])];
     for session in sessions {
         let (state, suspended) = match &session.suspended {
             Some(it) => ("suspended", format!("{} by {}", it.since, it.by)),
@@ -103,7 +97,7 @@ fn table(sessions: &[FixSession]) -> Vec<String> {
         let [inbound, outbound, backlog] =
             [session.next_inbound, session.next_outbound, session.backlog].map(|it| it.to_string());
         let name = session.identity.as_str();
-        lines.push(line([name, state, &inbound, &outbound, &backlog, &suspended]));
+        rows.push(cells([name, state, &inbound, &outbound, &backlog, &suspended]));
     }
-    lines
+    rows
 }

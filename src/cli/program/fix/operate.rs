@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_admin::deadline::Deadline;
-use quorate_admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
+use quorate_admin::fix_sessions::{FixPage, FixSession};
 use quorate_admin::protocol::views::Accepted;
 use quorate_admin::protocol::{Hex, Refusal, Request, Route};
 use quorate_admin::terminal::complain;
@@ -107,10 +107,6 @@ impl Leader<'_> {
                 Err(Refusal::NoQuorum | Refusal::NoAnswer(_)) if !self.deadline.has_passed() => {
                     sleep(5 * POLL_INTERVAL);
                 }
-                Err(Refusal::UnknownCommand(_)) if matches!(request, Request::ReconcileFix(..)) => {
-                    return Err(Failure::refused(CANNOT_RECONCILE));
-                }
-                Err(Refusal::UnknownCommand(_)) => return Err(Failure::refused(NOT_FINALIZED)),
                 reply => return Ok(self.node.accept(reply)?),
             }
         }

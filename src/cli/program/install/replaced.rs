@@ -22,13 +22,6 @@ use crate::builds::store::Builds;
 use crate::builds::table::Kept;
 use crate::failure::{Failure, Outcome, print_line};
 
-/// A second copy of a release that keeps no builds, which later installations leave alone.
-pub(super) fn earlier_release(program: &Path) -> PathBuf {
-    let mut path = program.as_os_str().to_owned();
-    path.push(".before-0.1.5");
-    path.into()
-}
-
 /// Keeps a way back before `build`, the running one, takes the place of `program`. `nodes` run that
 /// program, and an edge's has none.
 pub(super) fn keep(
@@ -41,12 +34,8 @@ pub(super) fn keep(
     if !path.exists() || is_running(&path) {
         return Ok(());
     }
-    let predates = nodes.iter().any(|node| units::predates_builds(host, &node.name));
-    if predates {
-        copy(host, program, &earlier_release(program))?;
-    }
     let all = nodes.iter().filter_map(|node| Builds::of(&host.path(&node.file)));
-    let choice = all.map(|builds| builds.kept_by_install()).max().filter(|_| !predates);
+    let choice = all.map(|builds| builds.kept_by_install()).max();
     let kept = layout::replaced(program);
     match choice.unwrap_or(Kept::Outgoing) {
         Kept::Unchanged => Ok(()),
@@ -110,7 +99,7 @@ fn check(node: &Node, path: &Path) -> Result<(), Failure> {
     let flags = ["--config".into(), node.given.clone().into()];
     let candidate = Candidate { path, config_flags: &flags };
     match candidate.describe() {
-        Ok(description) => check_stored_level(description.as_ref(), &node.local)
+        Ok(description) => check_stored_level(&description, &node.local)
             .map_err(|failure| failure.at(path).hint("nothing was changed")),
         Err(failure) => {
             complain(&format_args!("warning: {}", failure.at(path)));

@@ -144,7 +144,6 @@ fn remove_program(host: &Host, program: &Path) -> Result<(), Failure> {
         host.remove(Path::new(COMMON_NAME))?;
     }
     if program.parent() == Some(Path::new(PROGRAM_DIR)) {
-        host.remove(&super::replaced::earlier_release(program))?;
         host.remove(&layout::replaced(program))?;
         host.remove(program)?;
     }

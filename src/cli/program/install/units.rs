@@ -55,11 +55,6 @@ fn builds_drop_in(name: &str) -> PathBuf {
     drop_in(name).with_file_name("11-builds.conf")
 }
 
-/// Whether a release before 0.1.5 has installed the node.
-pub(super) fn predates_builds(host: &Host, name: &str) -> bool {
-    recorded_program(host, name).is_some() && !host.path(builds_drop_in(name)).exists()
-}
-
 /// Whether a node of this name was installed or enabled.
 pub(super) fn exists(host: &Host, name: &str) -> bool {
     layout::signs_of_unit(name).iter().any(|path| host.path(path).symlink_metadata().is_ok())

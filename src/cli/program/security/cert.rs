@@ -37,7 +37,6 @@ pub(crate) enum Args {
     /// Write the trust file with which subscribers and edges verify the nodes; it holds no secret
     Trust(TrustArgs),
     /// Create the credentials of a location's edge, and register them with the running cluster
-    #[command(alias = "site")]
     Location(LocationArgs),
 }
 

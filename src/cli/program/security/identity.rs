@@ -10,10 +10,10 @@ use quorate_admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
 };
 use quorate_admin::protocol::views::{Accepted, CounterStatus, Verbatim};
-use quorate_admin::protocol::{Hex, Owner, Refusal, Request, Route};
+use quorate_admin::protocol::{Hex, Owner, Request, Route};
+use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
-use quorate_base::frame::levels::IDENTITIES_LEVEL;
 use quorate_base::text::escape;
 use quorate_data::flags::directory;
 use quorate_data::node::admin::{Admin, NodeFlags};
@@ -160,7 +160,7 @@ pub(crate) fn issue_one(
     let socket = std::sync::Arc::new(settings.node.admin_socket.clone());
     let deadline = Deadline::new(socket, Duration::from_secs(WAIT_S));
     let node = Admin(&deadline);
-    wait_for_feature_level(node, &deadline)?;
+    wait_for_first_entry(node, &deadline)?;
     let request = if replace { Request::Replace } else { Request::Issue };
     issue(node, &deadline, request, name, path)?.wait(node, &deadline).inspect_err(|_| {
         let _ = std::fs::remove_file(path); // a later run must not take it for a valid one
@@ -215,7 +215,7 @@ fn apply_all<T: Ord>(
     items: &[T],
     mut send: impl FnMut(&T) -> Result<Pending, Failure>,
 ) -> Result<(), Failure> {
-    wait_for_feature_level(node, deadline)?;
+    wait_for_first_entry(node, deadline)?;
     let (mut accepted, mut seen) = (Vec::new(), BTreeSet::new());
     let mut distinct = items.iter().filter(|item| seen.insert(*item));
     let refusal = distinct.try_for_each(|item| send(item).map(|pending| accepted.push(pending)));
@@ -231,14 +231,14 @@ fn apply_all<T: Ord>(
     refusal
 }
 
-/// A new or just upgraded cluster reaches the level of identities a moment after it has a leader.
+/// A new cluster may still be electing its first leader, whose first entry sets the feature level.
 /// After the deadline, the leader's refusal gives the reason.
-fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
+fn wait_for_first_entry(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {
         let status =
             node.reply::<CounterStatus>(&Request::Status, Route::Direct)?.unwrap_or_default();
         let level = status.counters.feature_level;
-        if level.is_none_or(|level| level >= IDENTITIES_LEVEL) || deadline.has_passed() {
+        if level.is_none_or(|level| level > 0) || deadline.has_passed() {
             return Ok(());
         }
         sleep(10 * POLL_INTERVAL);
@@ -265,16 +265,7 @@ impl Pending {
         owner: Option<Owner>,
         done: String,
     ) -> Result<Self, Failure> {
-        let accepted = match (node.reply(&change, Route::Leader)?, &change) {
-            // An older node cannot hold names. The credential must end anyway, and a warning follows.
-            (Err(Refusal::UnknownCommand(_)), &Request::ReplaceAndHold(_, id, key)) => {
-                return Self::send(node, Request::Replace(name, id, key), name, owner, done);
-            }
-            (Err(Refusal::UnknownCommand(_)), Request::RevokeAndHold(_)) => {
-                return Self::send(node, Request::Revoke(name), name, owner, done);
-            }
-            (reply, _) => node.accept(reply)?,
-        };
+        let accepted = node.ask_leader(&change)?;
         Ok(Self {
             change,
             show: Request::ShowIdentity(name, owner),
@@ -344,15 +335,12 @@ fn list(node: Admin<'_>, as_json: bool) -> Outcome {
     if as_json {
         return Ok(print_line(json!({"identities": rows})));
     }
-    let width = rows.iter().map(|row| row.name.len()).fold("NAME".len(), usize::max);
-    Ok(with_stdout(|out| {
-        writeln!(out, "{:width$}  SOUP USER  KEY      ISSUED                READS", "NAME")?;
-        for row in &rows {
-            let IdentityRow { name, soup_user: user, issued, reads, .. } = &**row;
-            let key = row.key.map_or("missing".to_owned(), |key| key.to_string());
-            let line = format!("{name:width$}  {user:9}  {key:7}  {issued}  {}", reads.join(" "));
-            writeln!(out, "{}", escape::text(line.trim_end()))?;
-        }
-        Ok(EXIT_DONE)
-    }))
+    let mut table = vec![["NAME", "SOUP USER", "KEY", "ISSUED", "READS"].map(str::to_owned)];
+    for row in &rows {
+        let IdentityRow { name, soup_user, issued, reads, .. } = &**row;
+        let key = row.key.map_or("missing".to_owned(), |key| key.to_string());
+        let cells = [name, soup_user, &key, issued, &reads.join(" ")];
+        table.push(cells.map(|cell| escape::text(cell).into_owned()));
+    }
+    Ok(with_stdout(|out| print_table(out, &table).map(|()| EXIT_DONE)))
 }

@@ -55,7 +55,7 @@ pub(crate) struct KindArgs {
     #[command(flatten)]
     config: ConfigFlags,
     /// Change the keys shared with clients, instead of those used between nodes
-    #[arg(long = "client-key", alias = "client")]
+    #[arg(long = "client-key")]
     client: bool,
     /// Change the keys from which client credentials are derived; removing one invalidates its credentials
     #[arg(long, conflicts_with = "client")]

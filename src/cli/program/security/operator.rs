@@ -12,7 +12,8 @@ use quorate_admin::operators::{
     LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash,
 };
 use quorate_admin::peers;
-use quorate_admin::protocol::{Refusal, Request, Route};
+use quorate_admin::protocol::{Request, Route};
+use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
@@ -151,9 +152,6 @@ fn spread(settings: &Settings, path: &Path) -> (String, bool) {
         let lacking = match node.reply::<Spread>(&Request::SpreadOperators, Route::Direct) {
             Ok(Ok(Spread { obstacle: None, lacking })) => lacking,
             Ok(Ok(Spread { obstacle: Some(why), .. })) => return copy(&why),
-            Ok(Err(Refusal::UnknownCommand(_))) => {
-                return copy(&"this node runs an earlier release");
-            }
             Ok(Err(refusal)) => return copy(&refusal),
             Err(error) if error.is_not_running() => {
                 let outcome = "the other members get the change once this node runs, or when you repeat the command on the host of a running one";
@@ -241,12 +239,7 @@ fn print(operators: &[Operator], as_json: bool) -> u8 {
         let rows: Vec<_> = rows.map(|(name, role)| json!({"name": name, "role": role})).collect();
         return print_line(json!({"operators": rows}));
     }
-    let width = rows.clone().map(|(name, _)| name.len()).fold("NAME".len(), usize::max);
-    with_stdout(|out| {
-        writeln!(out, "{:width$}  ROLE", "NAME")?;
-        for (name, role) in rows {
-            writeln!(out, "{name:width$}  {role}")?;
-        }
-        Ok(EXIT_DONE)
-    })
+    let mut table = vec![["NAME", "ROLE"].map(str::to_owned)];
+    table.extend(rows.map(|(name, role)| [name.to_owned(), role]));
+    with_stdout(|out| print_table(out, &table).map(|()| EXIT_DONE))
 }

@@ -12,41 +12,14 @@ use super::output::SETTING_FEATURE_LEVEL;
 use super::payload::{GroupSetting, TermStart};
 use super::{FrameHeader, Kind};
 
-/// DNS names in the member list.
-pub const NAMES_LEVEL: u64 = Capability::DnsNames.level();
-/// Service versions, skipped entries, and new commands of the built-in services.
-pub const SERVICE_LEVEL: u64 = Capability::ServiceVersions.level();
-
 /// Output streams. This is the first level to which a log entry switches.
 pub const OUTPUT_LEVEL: u64 = Capability::OutputStreams.level();
-/// Client identities.
-pub const IDENTITIES_LEVEL: u64 = Capability::Identities.level();
-/// Encrypted datagrams.
-pub const ENCRYPTION_LEVEL: u64 = Capability::Encryption.level();
-/// The settings of an edge's modules.
-pub const MODULE_SETTINGS_LEVEL: u64 = Capability::ModuleSettings.level();
-/// The message with which a follower limits its snapshot backlog.
-pub const BACKLOG_LIMIT_LEVEL: u64 = Capability::BacklogLimit.level();
 
 /// All log records and messages that release 0.1.1 lacks.
 pub const LEVEL_4: u64 = 4;
-/// Several commands in one frame.
-pub const RUNS_LEVEL: u64 = Capability::Runs.level();
-/// Many sessions on one client channel.
-pub const GATEWAY_LEVEL: u64 = Capability::Gateways.level();
-/// Active and standby sites.
-pub const SITES_LEVEL: u64 = Capability::Sites.level();
-/// The schema of a typed service in the log.
-pub const SCHEMA_LEVEL: u64 = Capability::Schemas.level();
-/// Recycled segment files.
-pub const RECYCLING_LEVEL: u64 = Capability::Recycling.level();
-/// Filling holes in output streams from another member.
-pub const OUTPUT_FETCH_LEVEL: u64 = Capability::OutputFetch.level();
 
 /// All log records and messages that release 0.1.2 lacks.
 pub const LEVEL_5: u64 = 5;
-/// Commands of several sessions in one frame.
-pub const MIXED_RUNS_LEVEL: u64 = Capability::MixedRuns.level();
 
 /// All log records and messages that release 0.1.3 lacks.
 pub const LEVEL_6: u64 = 6;
@@ -63,13 +36,11 @@ pub const LEVEL_9: u64 = 9;
 /// All rules that release 0.1.7 lacks. A new cluster starts at this level.
 pub const LEVEL_10: u64 = 10;
 
-/// The highest level to which a leader switches without an operator.
-pub const AUTOMATIC_LEVEL: u64 = LEVEL_4;
+/// The lowest level at which a node leads. The first entry of a term raises an older log to it, so
+/// only the replay of stored entries meets a lower one.
+pub const LOWEST_LED_LEVEL: u64 = LEVEL_9;
 /// The highest level that this build understands.
 pub const NEWEST_LEVEL: u64 = LEVEL_10;
-/// The highest level that a build may understand if it cannot describe itself.
-#[doc(hidden)]
-pub const UNDESCRIBED_LEVEL: u64 = LEVEL_5;
 
 /// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
 pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";

@@ -14,9 +14,6 @@ use super::crc::crc32c;
 use crate::limits::{LISTED_MAX, MEMBER_NAME_BYTES_MAX, SOLO_WAIT_S_DEFAULT};
 use crate::types::{NodeId, Sequence};
 
-#[doc(hidden)]
-pub use self::DesignatedPrimary as Pact;
-
 /// What a node on the list is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]

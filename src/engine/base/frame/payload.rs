@@ -20,7 +20,8 @@ pub struct TermStart {
     /// Version of the service that applies what follows.
     pub service_version: U32,
     pub leader: U16,
-    /// In the first entry of a log, the feature level of the new cluster; otherwise 0.
+    /// The feature level of a new cluster, or the one to which this entry raises an older log.
+    /// Otherwise 0.
     pub reserved: U16,
 }
 

@@ -148,23 +148,6 @@ row! {
     }
 }
 
-row! {
-    /// A connected client of an older release.
-    OldClientWords {
-        /// Its session; 0 in an empty row.
-        session,
-        /// The upper half of its IPv6 address. An IPv4 address is mapped to IPv6.
-        ip_high,
-        /// The lower half.
-        ip_low,
-        /// Its port.
-        port,
-    }
-}
-
-/// The older clients that are listed. Further ones are only counted.
-const OLD_CLIENT_ROWS: usize = 32;
-
 /// Threads of a node, in the order of their rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ThreadOf {
@@ -423,11 +406,11 @@ shared_words! {
     failed_hook_code,
     /// 1 if this node packs commands into runs while it leads (core).
     packs_runs,
-    /// 1 once a run was found in the log before the snapshot from which the node started (maintenance).
+    /// Always 0.
     run_found,
     /// The feature level at which the cluster began, or 0 if the log does not record it (core).
     founding_level,
-    /// Connected clients of older releases (core).
+    /// Always 0 (core).
     old_client_count,
     /// The core's longest duty cycle since the start, in ns of CPU time (core).
     longest_cycle_cpu_ns,
@@ -475,8 +458,6 @@ shared_words! {
     events: EventWords * EVENT_KINDS_MAX,
     /// Stage timestamps of the newest sampled entries (core).
     stages: StageWords * STAGE_ROWS,
-    /// The first of the connected clients of older releases (core).
-    old_clients: OldClientWords * OLD_CLIENT_ROWS,
 }
 
 impl Default for SharedWords {

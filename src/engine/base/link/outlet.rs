@@ -207,7 +207,6 @@ struct Consumer {
     given_up: AtomicU64,
     /// The committed acknowledgement, which may be that of another node's consumer.
     cursor: AtomicU64,
-    takes_results: AtomicBool,
     /// The node is stopping, so no round lasts any more.
     is_closed: AtomicBool,
     round: AtomicU64,
@@ -278,10 +277,6 @@ impl EventSender {
     }
     pub fn set_cursor(&self, cursor: u64) {
         self.consumer.cursor.store(cursor, Relaxed);
-    }
-    /// Sets whether the feature level allows results.
-    pub fn set_takes_results(&self, takes_results: bool) {
-        self.consumer.takes_results.store(takes_results, Relaxed);
     }
     #[must_use]
     pub fn round(&self) -> u64 {
@@ -454,11 +449,9 @@ impl EventReceiver {
         }
     }
 
-    /// Whether the feature level allows [`EventReceiver::submit`]. It is known once an event has arrived.
-    #[must_use]
-    pub fn takes_results(&self) -> bool {
+    /// Tells the node that its program makes calls, even before the first event.
+    pub fn announce_results(&self) {
         self.consumer.sends_results.store(true, Relaxed);
-        self.consumer.takes_results.load(Relaxed)
     }
 
     /// Passes the command that finishes an event to the core. Returns whether the channel had room.

@@ -1,53 +1,26 @@
-//! Detects the encoding of a text file, and reads small files whole.
+//! Reads small text files whole.
 
 use std::io::{self, Read};
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8};
 
 use super::ReadError;
-
-/// Files that are mistaken for text, by their first bytes.
-const SIGNATURES: [(&[u8], &str); 7] = [
-    (b"\xFF\xFE\0\0", "UTF-32; save it as UTF-8"),
-    (b"\0\0\xFE\xFF", "UTF-32; save it as UTF-8"),
-    (b"\x1F\x8B", "compressed with gzip; decompress it first"),
-    (b"\x28\xB5\x2F\xFD", "compressed with zstd; decompress it first"),
-    (b"7z\xBC\xAF", "a 7z archive; extract it first"),
-    (b"PK\x03\x04", "a ZIP archive or a spreadsheet; extract it, or save it as CSV"),
-    (b"\xD0\xCF\x11\xE0", "a spreadsheet; save it as CSV"),
-];
-
-/// Bytes that [`detect`] needs, unless the input is shorter.
-pub(super) const DETECT_BYTES: usize = 4;
-
-/// Returns the encoding of an input that starts with `head`, and the length of its byte order
-/// mark. UTF-16 without a mark is recognised when it starts with an ASCII character.
-pub(super) fn detect(head: &[u8]) -> Result<(&'static Encoding, usize), ReadError> {
-    if let Some((_, format)) = SIGNATURES.iter().find(|(magic, _)| head.starts_with(magic)) {
-        return Err(ReadError::Format(format));
-    }
-    Ok(Encoding::for_bom(head).unwrap_or(match head {
-        [1..=0x7F, 0, 1..=0x7F, 0, ..] => (UTF_16LE, 0),
-        [0, 1..=0x7F, 0, 1..=0x7F, ..] => (UTF_16BE, 0),
-        _ => (UTF_8, 0),
-    }))
-}
 
 /// Names what an editor has probably added to the first line of an opaque input.
 #[must_use]
 pub fn editor_artifact(first_line: &[u8]) -> Option<&'static str> {
     let is_text = |byte: &u8| !byte.is_ascii_control() || b"\r\t".contains(byte);
-    match detect(first_line) {
-        Ok((encoding, _)) if encoding != UTF_8 => Some("looks like UTF-16"),
-        Ok((_, 1..)) => Some("starts with a byte order mark"),
-        _ if first_line.contains(&b'\r') && first_line.iter().all(is_text) => {
+    match Encoding::for_bom(first_line) {
+        Some((encoding, _)) if encoding != UTF_8 => Some("starts with a UTF-16 byte order mark"),
+        Some(_) => Some("starts with a byte order mark"),
+        None if first_line.contains(&b'\r') && first_line.iter().all(is_text) => {
             Some("has CR line ends, but only LF ends a line here")
         }
-        _ => None,
+        None => None,
     }
 }
 
-/// Reads a small text file: UTF-8 or UTF-16, with or without a byte order mark. Line ends
+/// Reads a small text file: UTF-8, or UTF-16 with a byte order mark. Line ends
 /// become LF. At most `bytes_max + 1` bytes are read.
 ///
 /// # Errors
@@ -61,8 +34,8 @@ pub fn read_to_string(reader: impl Read, bytes_max: usize) -> io::Result<String>
     }
 }
 
-/// As [`read_to_string`], but replaces invalid bytes. Use it where all values are ASCII, so that
-/// a comment in a legacy encoding does no harm.
+/// As [`read_to_string`], but replaces invalid bytes. It is for files that come from other systems and whose values are ASCII, so that a
+/// comment in another encoding does not keep a node or a gateway from starting.
 ///
 /// # Errors
 /// As [`read_to_string`].
@@ -77,9 +50,9 @@ fn read_whole(reader: impl Read, bytes_max: usize) -> io::Result<(String, bool)>
     if bytes.len() > bytes_max {
         return Err(invalid(ReadError::FileTooLarge { bytes_max }));
     }
-    let (encoding, mark) = detect(&bytes).map_err(invalid)?;
-    let (text, malformed) = encoding.decode_without_bom_handling(&bytes[mark..]);
+    let (text, _, malformed) = UTF_8.decode(&bytes);
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    // UTF-16 without a byte order mark can be valid UTF-8, but then it has NUL bytes.
     match line_of(&text, '\0') {
         Some(line) => Err(invalid(ReadError::Binary { line })),
         None => Ok((text, malformed)),
@@ -104,13 +77,12 @@ mod tests {
 
     #[test]
     fn marks_encodings_and_line_ends_are_normalised() {
-        let forms: [&[u8]; 6] = [
+        let forms: [&[u8]; 5] = [
             b"ab\nc\n",
             b"\xEF\xBB\xBFab\r\nc\r\n",
             b"ab\rc\r",
             b"\xFF\xFEa\0b\0\r\0\n\0c\0\n\0",
             b"\xFE\xFF\0a\0b\0\n\0c\0\n",
-            b"a\0b\0\n\0c\0\n\0",
         ];
         for form in forms {
             assert_eq!(read(form).as_deref(), Ok("ab\nc\n"), "{form:?}");
@@ -119,13 +91,15 @@ mod tests {
 
     #[test]
     fn refusals_name_their_cause() {
-        let cases: [(&[u8], &str); 6] = [
+        let cases: [(&[u8], &str); 8] = [
             (&[b'a'; 65], "larger than the limit of 64 bytes"),
             (b"a\ncaf\xE9\n", "line 2: invalid UTF-8"),
+            (b"\xFF\xFEa\0\n\0\0\xD8", "line 2: invalid UTF-8 or UTF-16"),
             (b"abc\n\0\0", "line 2: found a NUL byte"),
-            (b"\xFF\xFE\0\0a\0\0\0", "UTF-32"),
-            (b"\x1F\x8B\x08\0", "gzip"),
-            (b"PK\x03\x04", "spreadsheet"),
+            (b"a\0b\0\n\0", "line 1: found a NUL byte"),
+            (b"\0a\0b\0\n", "line 1: found a NUL byte"),
+            (b"\xFF\xFE\0\0a\0\0\0", "line 1: found a NUL byte"),
+            (b"\x1F\x8B\x08\0", "line 1: found a NUL byte"),
         ];
         for (bytes, cause) in cases {
             let error = read(bytes).expect_err(cause);
@@ -134,6 +108,7 @@ mod tests {
         assert!(read(&[b'a'; 64]).is_ok());
         assert!(read_to_string(io::repeat(b'a'), 64).is_err(), "an endless input is cut off");
         assert_eq!(read_to_string_lossy(&b"caf\xE9"[..], 64).expect("lossy"), "caf\u{FFFD}");
+        assert!(read_to_string_lossy(&b"a\0\n\0"[..], 64).is_err(), "UTF-16 needs its mark");
     }
 
     #[test]

@@ -2,12 +2,12 @@
 
 use std::io::{self, Read};
 
-use encoding_rs::{Decoder, UTF_8};
-
-use super::encoding::{DETECT_BYTES, detect};
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
 /// Bytes requested from the reader at a time.
 const CHUNK_BYTES: usize = 32 * 1024;
+/// Stands for a malformed sequence among the decoded bytes. UTF-8 never contains it.
+const MALFORMED: u8 = 0xFF;
 
 /// Why an input cannot be read. The caller adds the name of the input.
 #[derive(Debug, thiserror::Error)]
@@ -20,28 +20,21 @@ pub enum ReadError {
     LineTooLong { line: u64, bytes_max: usize },
     #[error("larger than the limit of {bytes_max} bytes")]
     FileTooLarge { bytes_max: usize },
-    #[error("line {line}: found a NUL byte; expected text in UTF-8 or UTF-16")]
+    #[error(
+        "line {line}: found a NUL byte, as in a spreadsheet, a compressed file or UTF-16 without a \
+         byte order mark; save the file as plain text in UTF-8"
+    )]
     Binary { line: u64 },
-    #[error("line {line}: invalid UTF-8 or UTF-16; save the file as UTF-8")]
+    #[error("line {line}: invalid UTF-8 or UTF-16; save the file as plain text in UTF-8")]
     Encoding { line: u64 },
-    #[error("the input is {0}")]
-    Format(&'static str),
-}
-
-/// How the reader's bytes are interpreted.
-enum Mode {
-    Opaque,
-    /// Text whose encoding is not known yet.
-    Undetected,
-    Utf8,
-    Utf16(Box<Decoder>),
 }
 
 /// A line reader whose memory is bounded by its line limit. It returns a line as soon as the line
 /// end has arrived, so it works on terminals and pipes.
 pub struct Lines<R> {
     reader: R,
-    mode: Mode,
+    /// `None` for opaque lines.
+    decoder: Option<Box<Decoder>>,
     bytes_max: usize,
     chunk: Box<[u8]>,
     /// Decoded bytes; those before `start` have been returned.
@@ -56,21 +49,21 @@ pub struct Lines<R> {
 }
 
 impl<R: Read> Lines<R> {
-    /// Reads UTF-8 or UTF-16 text with LF, CRLF or CR line ends. Lines are returned in UTF-8,
-    /// which is not validated, and without a byte order mark.
+    /// Reads UTF-8, or UTF-16 with a byte order mark. Line ends are LF, CRLF or CR. Lines are returned in valid UTF-8, without
+    /// the mark.
     pub fn text(reader: R, bytes_max: usize) -> Self {
-        Self::new(reader, Mode::Undetected, bytes_max)
+        Self::new(reader, Some(Box::new(UTF_8.new_decoder())), bytes_max)
     }
 
     /// Reads lines that end with LF or CRLF, and changes no other byte.
     pub fn opaque(reader: R, bytes_max: usize) -> Self {
-        Self::new(reader, Mode::Opaque, bytes_max)
+        Self::new(reader, None, bytes_max)
     }
 
-    fn new(reader: R, mode: Mode, bytes_max: usize) -> Self {
+    fn new(reader: R, decoder: Option<Box<Decoder>>, bytes_max: usize) -> Self {
         Self {
             reader,
-            mode,
+            decoder,
             bytes_max,
             chunk: vec![0; CHUNK_BYTES].into(),
             buffer: Vec::new(),
@@ -85,7 +78,7 @@ impl<R: Read> Lines<R> {
     /// Returns the next line without its line end, and its number from 1.
     ///
     /// # Errors
-    /// [`ReadError`]. Do not read further after an error.
+    /// [`ReadError`]. Do not read further after an error other than [`ReadError::Encoding`].
     pub fn next_line(&mut self) -> Result<Option<(u64, &[u8])>, ReadError> {
         let (number, bytes_max) = (self.number + 1, self.bytes_max);
         let too_long = ReadError::LineTooLong { line: number, bytes_max };
@@ -103,10 +96,12 @@ impl<R: Read> Lines<R> {
         self.after_cr = self.buffer.get(self.scanned) == Some(&b'\r');
         self.start = self.buffer.len().min(self.scanned + 1);
         (self.scanned, self.number) = (self.start, number);
-        if matches!(self.mode, Mode::Opaque) {
+        if self.decoder.is_none() {
             line = line.strip_suffix(b"\r").unwrap_or(line);
         } else if line.contains(&0) {
             return Err(ReadError::Binary { line: number });
+        } else if line.contains(&MALFORMED) {
+            return Err(ReadError::Encoding { line: number });
         } else {
             // Concatenated files have a mark in the middle.
             line = line.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(line);
@@ -116,14 +111,11 @@ impl<R: Read> Lines<R> {
 
     /// Whether [`Lines::next_line`] can return without waiting for the reader.
     pub fn is_ready(&mut self) -> bool {
-        if matches!(self.mode, Mode::Undetected) {
-            return false;
-        }
         if self.after_cr && self.start < self.buffer.len() {
             self.start += usize::from(self.buffer[self.start] == b'\n');
             (self.scanned, self.after_cr) = (self.start, false);
         }
-        let other_end = if matches!(self.mode, Mode::Opaque) { b'\n' } else { b'\r' };
+        let other_end = if self.decoder.is_none() { b'\n' } else { b'\r' };
         let rest = &self.buffer[self.scanned..];
         let end = rest.iter().position(|&byte| byte == b'\n' || byte == other_end);
         self.scanned += end.unwrap_or(rest.len());
@@ -138,33 +130,26 @@ impl<R: Read> Lines<R> {
             read => read.map_err(ReadError::Io)?,
         };
         self.ended = count == 0;
-        self.mode.decode(&self.chunk[..count], self.ended, &mut self.buffer);
-        // A typed line can be shorter than the bytes that detection would like to see.
-        let typed = self.buffer.ends_with(b"\n") && self.buffer.iter().all(|&byte| byte != 0);
-        if matches!(self.mode, Mode::Undetected)
-            && (self.buffer.len() >= DETECT_BYTES || self.ended || typed)
-        {
-            let head = core::mem::take(&mut self.buffer);
-            let (encoding, mark) = detect(&head)?;
-            self.mode = if encoding == UTF_8 {
-                Mode::Utf8
-            } else {
-                Mode::Utf16(Box::new(encoding.new_decoder_without_bom_handling()))
-            };
-            self.mode.decode(&head[mark..], self.ended, &mut self.buffer);
+        match &mut self.decoder {
+            Some(decoder) => decode(decoder, &self.chunk[..count], self.ended, &mut self.buffer),
+            None => self.buffer.extend_from_slice(&self.chunk[..count]),
         }
         Ok(())
     }
 }
 
-impl Mode {
-    fn decode(&mut self, bytes: &[u8], last: bool, target: &mut Vec<u8>) {
-        let Self::Utf16(decoder) = self else { return target.extend_from_slice(bytes) };
-        let start = target.len();
-        let room = decoder.max_utf8_buffer_length(bytes.len()).expect("a chunk is small");
-        target.resize(start + room, 0);
-        let (_, _, written, _) = decoder.decode_to_utf8(bytes, &mut target[start..], last);
-        target.truncate(start + written);
+fn decode(decoder: &mut Decoder, mut bytes: &[u8], last: bool, target: &mut Vec<u8>) {
+    let mut piece = [0; 4096];
+    loop {
+        let (result, read, written) =
+            decoder.decode_to_utf8_without_replacement(bytes, &mut piece, last);
+        target.extend_from_slice(&piece[..written]);
+        bytes = &bytes[read..];
+        match result {
+            DecoderResult::InputEmpty => return,
+            DecoderResult::OutputFull => {}
+            DecoderResult::Malformed(..) => target.push(MALFORMED),
+        }
     }
 }
 
@@ -220,11 +205,12 @@ mod tests {
                 text += "last";
                 expected.push(b"last".to_vec());
             }
-            text.insert_str(0, ["", "\u{FEFF}"][pick(2)]);
-            let bytes = match pick(3) {
+            let marked = format!("\u{FEFF}{text}");
+            let bytes = match pick(4) {
                 0 => text.into_bytes(),
-                1 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-                _ => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                1 => marked.into_bytes(),
+                2 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                _ => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             };
             assert_eq!(all(Lines::text(Pieces(&bytes, random), 24)), Ok(expected), "seed {seed}");
         }
@@ -268,9 +254,29 @@ mod tests {
     }
 
     #[test]
-    fn binary_input_is_refused() {
-        let error = |bytes: &[u8]| all(Lines::text(bytes, 80)).expect_err("not text");
-        assert!(error(b"text\na\0\n").starts_with("line 2: found a NUL byte"));
-        assert!(error(b"\x1F\x8B\x08\0\0").contains("gzip"));
+    fn other_encodings_and_binary_input_are_refused_with_their_line() {
+        let cases: [(&[u8], &str); 8] = [
+            (b"text\na\0\n", "line 2: found a NUL byte"),
+            (b"\x1F\x8B\x08\0\0", "line 1: found a NUL byte"),
+            (b"a\0b\0\n\0", "line 1: found a NUL byte"),
+            (b"\0a\0b\0\n", "line 1: found a NUL byte"),
+            (b"text\ncaf\xE9\nmore\n", "line 2: invalid UTF-8"),
+            (b"text\ncut \xC3", "line 2: invalid UTF-8"),
+            (b"\xEF\xBB\xBFtext\ncaf\xE9\n", "line 2: invalid UTF-8"),
+            (b"\xFF\xFEa\0\n\0\0\xD8\n\0", "line 2: invalid UTF-8 or UTF-16"),
+        ];
+        for (bytes, start) in cases {
+            for seed in 0..20 {
+                let error = all(Lines::text(Pieces(bytes, Prng::new(seed)), 80)).expect_err(start);
+                assert!(error.starts_with(start), "{bytes:?}: {error}");
+            }
+        }
+    }
+
+    #[test]
+    fn reading_continues_after_a_malformed_line() {
+        let mut lines = Lines::text(&b"caf\xE9\r\n\xEF\xBF\xBD\n"[..], 80);
+        assert!(matches!(lines.next_line(), Err(ReadError::Encoding { line: 1 })));
+        assert_eq!(lines.next_line().expect("valid"), Some((2, "\u{FFFD}".as_bytes())));
     }
 }

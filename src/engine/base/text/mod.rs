@@ -8,8 +8,6 @@ pub mod escape;
 mod lines;
 mod plural;
 #[cfg(feature = "files")]
-pub mod spelling;
-#[cfg(feature = "files")]
 pub mod table;
 
 #[cfg(feature = "files")]

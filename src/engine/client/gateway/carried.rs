@@ -334,9 +334,6 @@ impl Carried {
             }
             (Refused::Unknown(_), _) if self.protocol.ends_probe(leader) => self.detach(now),
             (Refused::Unknown(cause), _) => self.ended = Some(SessionEvent::Closed(cause)),
-            (Refused::NeedsUpgrade, _) => {
-                self.ended = Some(SessionEvent::Refused(Obstacle::NeedsUpgrade));
-            }
             (Refused::LowEpoch, _) => self.detach(now),
             (Refused::Invited, _) => {
                 (self.link, self.protocol.invitation) = (Link::Detached(now), stamp);
@@ -408,8 +405,7 @@ impl Carried {
             self.waits_since = None;
             return self.protocol.hold.on_recalled(answer);
         }
-        // Below feature level 5, a resumed session can get stored replies before it has resent the
-        // commands, and so miss some.
+        // A stored reply that is out of turn answers nothing that this client has sent.
         let is_next = answer.request == Request::Command(self.protocol.first_unanswered());
         if (is_next || matches!(answer.request, Request::Query(_)))
             && self.queue.answer(answer.request)

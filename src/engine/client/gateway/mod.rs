@@ -53,8 +53,8 @@ pub struct SessionOptions {
     pub strict_order: bool,
 }
 
-/// The two safeguards against a replaced client inside one gateway. Either is enough, but a leader of
-/// release 0.1.3 ignores the first. Tests switch them off.
+/// The two safeguards against a replaced client inside one gateway. Either is enough.
+/// Tests switch them off.
 #[derive(Clone, Copy, Debug)]
 pub struct Safeguards {
     /// Each envelope names the slot that sends it.
@@ -98,8 +98,8 @@ pub enum SessionEvent<'a> {
     Opened(SessionId),
     /// A request has ended.
     Answer(Answer<'a>),
-    /// The session was never opened, because of its credential, the cluster's limit on sessions, or
-    /// a takeover below feature level 5. No event follows.
+    /// The session was never opened, because of its credential or the cluster's limit on sessions.
+    /// No event follows.
     Refused(Obstacle),
     /// The session has ended, and every request has had its answer. No event follows.
     Closed(CloseCause),
@@ -113,7 +113,7 @@ pub enum SessionEvent<'a> {
     CommandsInDoubt(CommandRange),
 }
 
-/// Many sessions on one channel, for a program that serves many users. It needs feature level 4.
+/// Many sessions on one channel, for a program that serves many users.
 ///
 /// Each session has the guarantees of a [`Client`], with its own identity, numbering and timeout.
 /// It may have [`ClientSettings::in_flight_max`] requests and 64 KiB in flight, or one longer
@@ -129,8 +129,6 @@ pub struct Gateway<N> {
     /// The commands that were queued since the sessions last sent.
     gathered: Gathered,
     shutting_down: bool,
-    /// When to ask again whether the group has reached feature level 4.
-    ask_at: Nanos,
 }
 
 impl<N: Network> Gateway<N> {
@@ -146,7 +144,7 @@ impl<N: Network> Gateway<N> {
     pub fn over(mut channel: Client<N>) -> Self {
         channel.session.become_carrier();
         let (sessions, gathered) = (Table::default(), Gathered::default());
-        Self { channel, sessions, gathered, shutting_down: false, ask_at: Nanos(0) }
+        Self { channel, sessions, gathered, shutting_down: false }
     }
 
     #[doc(hidden)]
@@ -262,7 +260,6 @@ impl<N: Network> Gateway<N> {
             return self.submit(key, kind, parts).map(ClientSequence);
         };
         self.state(key).ok_or(Refusal::Closed)?.accepts()?;
-        self.channel.session.accepts_deadlines()?;
         self.sessions.edit(key, |session| session.queue.leave_room_for_deadlines());
         let number = self.submit(key, kind, parts)?;
         self.sessions.edit(key, |session| session.queue.set_last_deadline(deadline));
@@ -375,13 +372,13 @@ impl<N: Network> Gateway<N> {
     /// The state of the shared channel.
     #[must_use]
     pub fn channel_state(&self) -> ClientState {
-        if self.awaits_upgrade() { ClientState::Connecting } else { self.channel.state() }
+        self.channel.state()
     }
 
-    /// Whether the leader answers, but the group is below feature level 4.
+    /// Whether the channel waits because of [`Obstacle::NeedsUpgrade`].
     #[must_use]
     pub fn awaits_upgrade(&self) -> bool {
-        !self.channel.session.packs && self.channel.state() == ClientState::Open
+        self.channel.obstacle() == Some(Obstacle::NeedsUpgrade)
     }
 
     /// The counters of the shared channel.
@@ -413,9 +410,6 @@ impl<N: Network> Gateway<N> {
             self.channel.close(now);
         } else if matches!(self.channel.state(), ClientState::Closed(_)) {
             self.channel.session.renew_carrier();
-        } else if self.awaits_upgrade() && now >= self.ask_at {
-            self.ask_at = now.plus(self.channel.session.settings.end.heartbeat_ns);
-            self.channel.session.end.probe();
         }
         if self.gathers_until().is_none_or(|until| until <= now) {
             self.send_queued(now);
@@ -438,9 +432,8 @@ impl<N: Network> Gateway<N> {
     /// Poll by this time, or when a datagram arrives. 0 means now.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
-        let ask_at = if self.awaits_upgrade() { self.ask_at } else { Nanos(u64::MAX) };
         let sessions =
             self.gathers_until().unwrap_or_else(|| self.sessions.deadline(&self.channel.session));
-        self.channel.deadline().min(ask_at).min(sessions)
+        self.channel.deadline().min(sessions)
     }
 }

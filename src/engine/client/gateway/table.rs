@@ -254,7 +254,7 @@ impl Table {
                     if channel.can_carry() {
                         session.greet(now, channel);
                         (hellos, cursor) = (hellos + usize::from(!is_counted), slot + 1);
-                    } else if channel.is_open() && channel.packs {
+                    } else if channel.is_open() {
                         next = next.min(now.plus(Nanos::MILLISECOND));
                     }
                 }

@@ -32,7 +32,6 @@ impl Session {
     /// Whether the channel takes a request, its deadline and their envelopes. A short queue keeps it fair.
     pub(crate) fn can_carry(&self) -> bool {
         self.is_open()
-            && self.packs
             && self.outbox.tail().since(self.end.acknowledged())
                 < 2 * self.settings.end.window_bytes
     }

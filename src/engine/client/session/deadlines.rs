@@ -4,14 +4,8 @@ use super::Session;
 use crate::Refusal;
 use quorate_base::types::{ClientSequence, Nanos, Timestamp};
 use quorate_transport::channel::message::{RequestHeader, RequestKind, message_length};
-use quorate_transport::stream::datagram::FLAG_DEADLINES;
 
 impl Session {
-    /// Fails unless a leader has announced feature level 8.
-    pub(crate) fn accepts_deadlines(&self) -> Result<(), Refusal> {
-        if self.leader_flags & FLAG_DEADLINES == 0 { Err(Refusal::NO_DEADLINES) } else { Ok(()) }
-    }
-
     pub(crate) fn send_before(
         &mut self,
         command: &[u8],
@@ -36,7 +30,6 @@ impl Session {
     ) -> Result<ClientSequence, Refusal> {
         self.seal();
         self.state().accepts()?;
-        self.accepts_deadlines()?;
         let bytes_max = self.command_bytes_max;
         let length = message_length(bytes).filter(|_| bytes <= bytes_max);
         let length = length.ok_or(Refusal::TooLong { bytes, bytes_max })?;

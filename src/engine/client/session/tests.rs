@@ -8,7 +8,9 @@ use super::{ClientSettings, OLDER_HISTORY_NS, Obstacle, Phase, Session};
 use crate::CloseCause;
 use quorate_base::types::{ClientSequence, Generation, GroupId, Leadership, Nanos, SessionId};
 use quorate_transport::channel::message::AnswerKind;
-use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, RefuseBody, RefuseReason};
+use quorate_transport::stream::datagram::{
+    DatagramHeader, DatagramKind, FLAG_DEADLINES, RefuseBody, RefuseReason, WelcomeBody,
+};
 
 #[test]
 fn waiting_nodes_do_not_hide_that_an_older_history_serves() {
@@ -52,5 +54,26 @@ fn gap_ends_the_session_only_if_the_leader_lacks_acknowledged_commands() {
         }
         session.try_again(Nanos(0), AnswerKind::Gap);
         assert_eq!(matches!(session.phase, Phase::Closed(CloseCause::SessionLost)), ends);
+    }
+}
+
+#[test]
+fn client_waits_while_the_feature_level_is_too_low() {
+    let node = SocketAddr::from(([127, 0, 0, 1], 1));
+    let mut session = Session::new(ClientSettings::new(GroupId(1), vec![node], 1));
+    let body = WelcomeBody {
+        nonce: session.protocol.nonce.into(),
+        session: 2.into(),
+        epoch: session.protocol.epoch.into(),
+        last_client_sequence: 0.into(),
+        command_bytes_max: 100.into(),
+        in_flight_max: 1.into(),
+    };
+    for (flags, obstacle) in [(0, Some(Obstacle::NeedsUpgrade)), (FLAG_DEADLINES, None)] {
+        let mut header =
+            DatagramHeader::new(DatagramKind::Welcome, GroupId(1), None, Leadership::default());
+        header.flags = flags;
+        session.on_datagram(Nanos(0), node, &[header.as_bytes(), body.as_bytes()].concat());
+        assert_eq!((session.protocol.obstacle, session.is_open()), (obstacle, obstacle.is_none()));
     }
 }

@@ -59,12 +59,6 @@ use quorate_base::link::{
 };
 use quorate_base::types::{Commit, Leadership, Nanos, NodeId, Position};
 
-#[doc(hidden)]
-pub use self::{
-    CatchUpAnswer as LaneAnswer, CatchUpInput as LaneInput, CatchUpMachine as Lane,
-    CatchUpOutput as LaneOutput, CatchUpRequest as LaneRequest,
-};
-
 /// Delay before a request is repeated after an empty answer or a broken connection, ns.
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
 /// Delay before a piece for which the core had no room is offered again, ns.

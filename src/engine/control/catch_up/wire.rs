@@ -15,15 +15,6 @@ use quorate_base::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECE_BYTES};
 use quorate_base::link::{MatchQuestion, MatchReply, Purpose, SnapshotPiece as Piece};
 use quorate_base::types::{Chain, Commit, Generation, GroupId, Leadership, NodeId, Position, Term};
 
-#[doc(hidden)]
-pub use self::{
-    BytesBody as LaneBytesBody, CatchUpError as LaneError, CatchUpFrame as LaneFrame,
-    CatchUpMessage as LaneMessage, CatchUpNodes as LaneNodes, GoneBody as LaneGoneBody,
-    MatchBody as LaneMatchBody, MatchedBody as LaneMatchedBody, PartBody as LanePartBody,
-    RangeBody as LaneRangeBody, ReadingEnd as LaneEnd, SnapshotBody as LaneSnapshotBody,
-    WirePurpose as LanePurpose,
-};
-
 /// First two bytes of every frame: "Ql".
 pub const LANE_MAGIC: u16 = u16::from_le_bytes(*b"Ql");
 /// Version of the protocol.

@@ -3,8 +3,10 @@
 //!
 //! # Invariants
 //!
-//! * The leader switches only while every member responds, to the highest level that all report.
-//! * A level above 4 waits for an operator. An older release would take the switch for one to its
+//! * A node leads only at [`LOWEST_LED_LEVEL`] or above, and ignores members that lack that level.
+//!   With an older log, it stores that level's marker before it leads or follows.
+//! * The leader switches only while every member responds, and reports the newest level.
+//! * That switch waits for an operator. An older release would take the switch for one to its
 //!   own level, and diverge. So finalizing has two steps. First every member stores a marker that keeps
 //!   older releases out, and says so in its announcements. Only then the leader appends the switch.
 //! * A member that hears such an announcement stores its own marker. So the operator's request
@@ -20,7 +22,7 @@ use crate::datagram::Release;
 use crate::election::Election;
 use crate::message::{Announce, Message, VoterStatus};
 use crate::output::{Output, Outputs, Record, Report};
-use quorate_base::frame::levels::{AUTOMATIC_LEVEL, NEWEST_LEVEL, OUTPUT_LEVEL, switched_level};
+use quorate_base::frame::levels::{LOWEST_LED_LEVEL, NEWEST_LEVEL, OUTPUT_LEVEL};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::ControlToCore;
@@ -134,9 +136,10 @@ impl FeatureLevels {
         self.levels.iter().rposition(|level| level.used).unwrap_or(0) as u64
     }
 
+    /// Whether this node has data of a cluster. Until then it knows only the configured members.
     #[must_use]
-    pub fn is_used(&self, level: u64) -> bool {
-        self.levels[level as usize].used
+    pub fn has_joined(&self) -> bool {
+        self.in_use() > 0
     }
 
     /// The level that a node last reported.
@@ -145,13 +148,23 @@ impl FeatureLevels {
         self.peers.get(usize::from(node.0))?.level
     }
 
-    /// A member that has not reported this level.
-    pub(crate) fn member_below(&self, level: u64, members: &MemberList) -> Option<NodeId> {
-        members.members().map(ListedMember::node).find(|node| self.of(*node) < Some(level))
+    /// Notes that the log uses `level` and those below it, and reports that once.
+    fn mark_used(&mut self, level: u64, outputs: &mut Outputs) {
+        if level >= OUTPUT_LEVEL && !self.levels[level as usize].used {
+            self.levels[OUTPUT_LEVEL as usize..=level as usize]
+                .iter_mut()
+                .for_each(|included| included.used = true);
+            outputs.report(Report::LevelRaised(level));
+        }
     }
 
-    pub const fn mark_used(&mut self, level: u64) {
-        self.levels[level as usize].used = true;
+    /// Call it before a node with applied entries leads or follows. The term may raise their level,
+    /// and an older release would misread that entry.
+    pub(crate) fn enter_term(&mut self, now: Nanos, outputs: &mut Outputs) {
+        if self.in_use() < LOWEST_LED_LEVEL {
+            self.mark_used(LOWEST_LED_LEVEL, outputs);
+            self.store_markers(now, outputs);
+        }
     }
 
     pub(crate) fn record(&mut self, node: NodeId, level: u64, finalizing: bool) {
@@ -193,8 +206,8 @@ impl FeatureLevels {
     }
 
     /// Begins to finalize the upgrade. The next tick stores this node's marker.
-    pub(crate) fn finalize(&mut self) {
-        self.finalizing.used |= self.supported > AUTOMATIC_LEVEL;
+    pub(crate) const fn finalize(&mut self) {
+        self.finalizing.used = true;
     }
 
     /// Joins the finalizing that a member of this node's generation announces.
@@ -228,7 +241,8 @@ impl FeatureLevels {
 
     /// Returns whether a message of `node` may be used. Reports each exclusion once.
     pub(crate) fn admit(&mut self, node: NodeId, outputs: &mut Outputs) -> bool {
-        let in_use = if self.mutants.has(Mutant::AdmitOldRelease) { 0 } else { self.in_use() };
+        let needed = self.in_use().max(LOWEST_LED_LEVEL);
+        let in_use = if self.mutants.has(Mutant::AdmitOldRelease) { 0 } else { needed };
         let Some(peer) = self.peers.get_mut(usize::from(node.0)) else { return true };
         let too_low = peer.level.filter(|level| *level < in_use);
         if !core::mem::replace(&mut peer.excluded, too_low.is_some())
@@ -243,7 +257,7 @@ impl FeatureLevels {
     pub(crate) fn withholds(&self, now: Nanos, node: NodeId, message: &Message) -> bool {
         let Some(peer) = self.peers.get(usize::from(node.0)) else { return false };
         let has_reported = peer.recovering && peer.following == Some(peer.announced);
-        let needs_report = matches!(message, Message::Readmit { .. }) && self.in_use() > 0;
+        let needs_report = matches!(message, Message::Readmit { .. }) && self.has_joined();
         let is_probe =
             matches!(message, Message::Announce(_)) && now.since(peer.announced_at) >= SILENT_NS;
         (peer.excluded && !is_probe) || (needs_report && !has_reported)
@@ -251,10 +265,7 @@ impl FeatureLevels {
 
     pub(crate) fn set_in_force(&mut self, level: u64, outputs: &mut Outputs) {
         self.in_force = level;
-        if level >= OUTPUT_LEVEL && !self.is_used(level) {
-            (OUTPUT_LEVEL..=level).for_each(|included| self.mark_used(included));
-            outputs.report(Report::LevelRaised(level));
-        }
+        self.mark_used(level, outputs);
     }
 
     pub(crate) fn store_markers(&mut self, now: Nanos, outputs: &mut Outputs) {
@@ -278,7 +289,7 @@ impl FeatureLevels {
     /// the first commands would be lost. If it starts with an older release, it is excluded.
     pub(crate) fn bootstrap_level(&self, members: &MemberList) -> u64 {
         let reported = members.members().filter_map(|member| self.of(member.node()));
-        switched_level(reported.fold(self.supported, u64::min))
+        reported.filter(|level| *level >= LOWEST_LED_LEVEL).fold(self.supported, u64::min)
     }
 
     /// On the leader: asks the core to append the switch, if it is due.
@@ -294,13 +305,15 @@ impl FeatureLevels {
             if self.mutants.has(Mutant::FinalizeUnasked) {
                 self.finalize();
             }
-            let level = self.common_level(members, |node| election.is_present(node));
-            if level > self.in_force {
+            if self.may_switch(members, |node| election.is_present(node)) {
+                let level = self.supported;
                 if self.mutants.asserts() {
                     for node in members.members().map(ListedMember::node) {
                         assert!(self.of(node) >= Some(level), "every member supports the level");
-                        let is_bound = level <= AUTOMATIC_LEVEL || self.has_finalizing_marker(node);
-                        assert!(is_bound, "every member keeps older releases out");
+                        assert!(
+                            self.has_finalizing_marker(node),
+                            "every member keeps older releases out"
+                        );
                     }
                 }
                 outputs.push(Output::ToCore(ControlToCore::RaiseLevel(level)));
@@ -308,20 +321,16 @@ impl FeatureLevels {
         }
     }
 
-    /// The highest level that every member can switch to.
+    /// Whether every member can switch to this release's level, and can no longer go back.
     ///
     /// The report of a member that is down does not count: it may return with an older release.
-    fn common_level(&self, members: &MemberList, responds: impl Fn(NodeId) -> bool) -> u64 {
-        let unasked = self.mutants.has(Mutant::SwitchUnasked);
+    fn may_switch(&self, members: &MemberList, responds: impl Fn(NodeId) -> bool) -> bool {
         let unmarked = self.mutants.has(Mutant::FinalizeUnmarked) && self.finalizing.marked;
-        let level = |node| {
-            let reported = if unasked { self.supported } else { self.of(node)? };
-            let is_bound = self.has_finalizing_marker(node) || unmarked;
-            Some(if is_bound { reported } else { reported.min(AUTOMATIC_LEVEL) })
-        };
-        let nodes = members.members().map(ListedMember::node);
-        let levels = nodes.map(|node| level(node).filter(|_| responds(node)).unwrap_or(0));
-        switched_level(levels.fold(self.supported, u64::min))
+        members.members().map(ListedMember::node).all(|node| {
+            responds(node)
+                && self.of(node) >= Some(self.supported)
+                && (self.has_finalizing_marker(node) || unmarked)
+        })
     }
 }
 
@@ -337,29 +346,32 @@ mod tests {
     }
 
     #[test]
-    fn switch_needs_every_member_and_a_new_cluster_needs_no_objection() {
+    fn new_cluster_begins_at_the_highest_level_that_its_admitted_members_share() {
         let (mut levels, other) = (levels(), NodeId(1));
         let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
         let members = MemberList::of([0, 1].map(member)).unwrap();
-        let decide = |levels: &FeatureLevels, responds: bool| {
-            let common = levels.common_level(&members, |node| node != other || responds);
-            (levels.bootstrap_level(&members), common)
-        };
-        assert_eq!(decide(&levels, true), (10, 0));
-        for (reported, new, common) in [
-            (2, 0, 0),
-            (3, 3, 3),
-            (4, 4, 4),
-            (5, 5, 4),
-            (6, 6, 4),
-            (8, 8, 4),
-            (9, 9, 4),
-            (10, 10, 4),
-            (11, 10, 4),
-        ] {
+        assert_eq!(levels.bootstrap_level(&members), 10);
+        for (reported, level) in [(0, 10), (8, 10), (9, 9), (10, 10), (11, 10)] {
             levels.record(other, reported, false);
-            assert_eq!(decide(&levels, true), (new, common));
-            assert_eq!(decide(&levels, false), (new, 0));
+            assert_eq!(levels.bootstrap_level(&members), level, "beside level {reported}");
+        }
+    }
+
+    #[test]
+    fn older_log_gets_the_markers_of_level_9_before_its_first_term() {
+        for stored in 0..=NEWEST_LEVEL {
+            let mut levels =
+                FeatureLevels::new(NodeId(0), NEWEST_LEVEL, |it| it <= stored, Mutants::NONE);
+            let mut outputs = Outputs::default();
+            levels.store_markers(Nanos(0), &mut outputs);
+            assert!(outputs.pop().is_none(), "a start alone changes nothing");
+            levels.enter_term(Nanos(0), &mut outputs);
+            let markers = core::iter::from_fn(|| outputs.pop()).filter_map(|output| match output {
+                Output::Store(Record::FeatureLevel(level)) => Some(level),
+                _ => None,
+            });
+            assert_eq!(Vec::from_iter(markers), Vec::from_iter((stored + 1).max(3)..=9));
+            assert_eq!(levels.in_use(), stored.max(9));
         }
     }
 
@@ -383,17 +395,20 @@ mod tests {
         levels.follow_finalizing(release);
         levels.store_markers(Nanos(0), &mut outputs);
         assert!(matches!(outputs.pop(), Some(Output::Store(Record::Finalizing))));
-        assert_eq!(levels.common_level(&members, |_| true), 4, "its own marker is not durable");
+        assert!(!levels.may_switch(&members, |_| true), "its own marker is not durable");
         levels.finalizing_marker_stored();
-        assert_eq!(levels.common_level(&members, |_| true), 10);
+        assert!(levels.may_switch(&members, |_| true));
+        assert!(!levels.may_switch(&members, |node| node != other));
+        levels.record(other, 9, true);
+        assert!(!levels.may_switch(&members, |_| true), "that marker is of an earlier upgrade");
         levels.record(other, 10, false);
-        assert_eq!(levels.common_level(&members, |_| true), 4, "the other member was emptied");
+        assert!(!levels.may_switch(&members, |_| true), "the other member was emptied");
     }
 
     #[test]
     fn only_a_process_that_has_reported_its_level_is_readmitted() {
         let (mut levels, node) = (levels(), NodeId(1));
-        levels.mark_used(OUTPUT_LEVEL);
+        levels.set_in_force(NEWEST_LEVEL, &mut Outputs::default());
         let readmit = Message::Readmit { incarnation: Incarnation(1), needed: Position(0) };
         let announce = |standing, instance| {
             Message::Announce(Announce {
@@ -424,11 +439,13 @@ mod tests {
 
     #[test]
     fn a_member_below_the_level_in_use_is_excluded_until_it_is_upgraded() {
-        for in_use in 1..=NEWEST_LEVEL {
+        for in_use in LOWEST_LED_LEVEL..=NEWEST_LEVEL {
             let (mut levels, node, mut outputs) = (levels(), NodeId(2), Outputs::default());
             levels.record(node, in_use - 1, false);
-            assert!(levels.admit(node, &mut outputs), "the level is not in use yet");
-            levels.mark_used(in_use);
+            if in_use > LOWEST_LED_LEVEL {
+                assert!(levels.admit(node, &mut outputs), "the level is not in use yet");
+                levels.set_in_force(in_use, &mut Outputs::default());
+            }
             assert!(!levels.admit(node, &mut outputs) && !levels.admit(node, &mut outputs));
             assert!(outputs.pop().is_some() && outputs.pop().is_none(), "reported once");
             assert!(

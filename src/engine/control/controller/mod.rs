@@ -71,12 +71,11 @@ use crate::monitor::view::View;
 use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::sites::progress::Progress;
 use crate::sites::switch::Switch;
-use quorate_base::frame::levels::{BACKLOG_LIMIT_LEVEL, Capability, NAMES_LEVEL, SERVICE_LEVEL};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::link::{ControlToCore, CoreToControl, ListInForce, ListRequest, Shared};
 use quorate_base::mutants::Mutants;
-use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Sequence, Timestamp};
+use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Timestamp};
 
 /// Longest time between two ticks, ns. Only deadlines that must be sharper are tracked.
 const TICK_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -127,8 +126,6 @@ pub enum Input<'a> {
     CatchUp(CatchUpInput),
     /// The log rate that this node's snapshots can keep up with, while they are behind.
     Backlog(Option<u64>),
-    /// The service has applied a command of this feature level.
-    LevelUsed(u64),
     /// The result of an [`Output::Store`].
     Stored {
         record: Record,
@@ -262,7 +259,6 @@ impl Controller {
             Input::Core(notification) => self.on_core(now, notification),
             Input::CatchUp(input) => self.catch_up.handle(now, input),
             Input::Backlog(limit) => self.intake.set_own(limit),
-            Input::LevelUsed(level) => self.levels.mark_used(level),
             Input::Stored { record, durable } => self.on_stored(now, record, durable),
             Input::Tick => self.tick(now),
             Input::Stopped => {
@@ -321,9 +317,6 @@ impl Controller {
         self.catch_up.set_nodes(self.own, list.members().map(ListedMember::node));
         if self.members.is_logged() {
             self.validator.set_constants(self.validator.constants().listed_by_log());
-            if list.hosts().next().is_some() {
-                self.levels.mark_used(NAMES_LEVEL);
-            }
         }
         self.update_electorate(now);
     }
@@ -366,13 +359,7 @@ impl Controller {
             CoreToControl::Fenced { leadership, .. } => {
                 self.catch_up.handle(now, CatchUpInput::Fenced(leadership));
             }
-            CoreToControl::ServiceVersion { to, entry, .. } => {
-                self.service_version = to;
-                // The first entry only says with which version the cluster was bootstrapped.
-                if entry > Sequence(1) {
-                    self.levels.mark_used(SERVICE_LEVEL);
-                }
-            }
+            CoreToControl::ServiceVersion { to, .. } => self.service_version = to,
             CoreToControl::LimitRaised { id, to, .. } => self.limits.raised(id, to),
             CoreToControl::AwaitsEvents { wait_ns } => self.cluster_stop.postpone(now, wait_ns),
             CoreToControl::Entered { .. } => {
@@ -412,9 +399,7 @@ impl Controller {
         }
         self.tick_forced_recovery(now);
         self.limit_intake(now);
-        if Capability::RaisedLimits.is_enabled_at(self.levels.in_use())
-            && let Some(report) = self.limits.take_report(now)
-        {
+        if let Some(report) = self.limits.take_report(now) {
             // Every member gets the report, so that a new leader has it already.
             self.broadcast(&Datagram::Room(self.own, report));
         }
@@ -465,8 +450,7 @@ impl Controller {
     fn tick_forced_recovery(&mut self, now: Nanos) {
         self.overwrite.tick(now, &self.election, &self.view);
         self.update_history().tick();
-        if Capability::DiscardReports.is_enabled_at(self.levels.in_use())
-            && let Some(leader) = self.history().speaks_for().filter(|leader| *leader != self.own)
+        if let Some(leader) = self.history().speaks_for().filter(|leader| *leader != self.own)
             && let Some(report) = self.discards.due(now)
         {
             self.send(leader, &Datagram::Discard(self.own, report));
@@ -486,9 +470,6 @@ impl Controller {
     fn limit_intake(&mut self, now: Nanos) {
         let (leads, words) = (self.election.leads(), self.shared.words());
         if let Some(limit) = self.intake.tick(now, leads, words, &mut self.outputs)
-            // After a restart, only the log shows the level of a member that is down.
-            && (self.levels.in_use() >= BACKLOG_LIMIT_LEVEL
-                || self.member_below(BACKLOG_LIMIT_LEVEL).is_none())
             && let Some(leader) = self.view.leader()
         {
             self.send(leader, &Datagram::IntakeLimit(self.own, limit));
@@ -501,9 +482,7 @@ impl Controller {
         let led = self.election.role().filter(|_| self.election.leads() && commit > applied);
         let (unapplied, timeout_ns) =
             (led.map(|it| (it, commit)), self.election.leader_timeout_ns());
-        if Capability::StallNotice.is_enabled_at(self.levels.in_use())
-            && let Some(notice) = self.stalls.notice(now, core, unapplied, timeout_ns)
-        {
+        if let Some(notice) = self.stalls.notice(now, core, unapplied, timeout_ns) {
             self.broadcast(&Datagram::Stall(self.own, notice));
         }
     }
@@ -517,9 +496,6 @@ impl Controller {
     }
 
     fn few_voters(&self) -> Option<(usize, usize)> {
-        if !Capability::FormerVoters.is_enabled_at(self.levels.in_use()) {
-            return self.members.few_voters();
-        }
         let list = self.members.list();
         // This runs in every cycle, and a list is too large to copy without need.
         if list.members().all(|member| member.solo == 0) {
@@ -581,6 +557,12 @@ impl Controller {
     fn on_election_output(&mut self, output: election::Output) {
         match output {
             election::Output::ToCore(request) => {
+                let enters =
+                    matches!(request, ControlToCore::Lead(_) | ControlToCore::Follow { .. });
+                if enters && self.shared.words().applied_sequence.load(Acquire) > 0 {
+                    self.follow_level();
+                    self.levels.enter_term(self.now, &mut self.outputs);
+                }
                 if let ControlToCore::Lead(_) = request {
                     let level = self.levels.bootstrap_level(self.members.list());
                     self.outputs.push(Output::ToCore(ControlToCore::FoundingLevel(level)));
@@ -778,12 +760,6 @@ impl Controller {
     #[must_use]
     pub fn not_stopped(&self) -> &[NodeId] {
         &self.not_stopped
-    }
-
-    /// A member that has not reported this feature level.
-    #[must_use]
-    pub fn member_below(&self, level: u64) -> Option<NodeId> {
-        self.levels.member_below(level, self.members.list())
     }
 
     /// The end of the log, once the log has every entry that this node can have applied before it

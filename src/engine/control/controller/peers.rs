@@ -20,7 +20,6 @@ use crate::forced_recovery::overwrite::Situation;
 use crate::forced_recovery::precedence::Activity;
 use crate::message::{Envelope, Message};
 use crate::output::{Output, Record, Report};
-use quorate_base::frame::levels::OUTPUT_LEVEL;
 use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Superseded;
 use quorate_base::limits::NODES_MAX;
@@ -346,10 +345,6 @@ impl Controller {
             None => {}
             Some(Reaction::Discard(conflict)) => {
                 self.restart_for(Order::Discard { leader, conflict, by: None });
-            }
-            Some(Reaction::Overwrite) if self.levels.in_use() < OUTPUT_LEVEL => {
-                let why = "the cluster has not reached feature level 3";
-                self.outputs.report(Report::OverwriteIgnored(why));
             }
             // The use is durable before the log changes, so that no crash can repeat the overwrite.
             Some(Reaction::Overwrite) => {

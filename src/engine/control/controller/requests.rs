@@ -14,7 +14,6 @@ use crate::membership::changes::{Changes, MembershipChange};
 use crate::message::PreVoteReply;
 use crate::output::Output;
 use quorate_base::frame::controls::{GroupControl, Who};
-use quorate_base::frame::levels::{Capability, OUTPUT_LEVEL};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::link::{ControlToCore, Durability};
@@ -67,9 +66,7 @@ impl Controller {
 
     /// An operator has changed the durability in the log, so the nodes' files need not agree on it.
     pub fn ignore_configured_durability(&mut self) {
-        if Capability::LoggedDurability.is_enabled_at(self.levels.in_use()) {
-            self.validator.set_constants(self.validator.constants().durability_by_log());
-        }
+        self.validator.set_constants(self.validator.constants().durability_by_log());
     }
 
     /// A process that never leads, but would have to after this change.
@@ -90,11 +87,10 @@ impl Controller {
         }
     }
 
-    /// The leader whose process the driver should watch. There is none while older releases may be
-    /// members: one that won on a false hint would not extend its edge waits.
+    /// The leader whose process the driver should watch.
     #[must_use]
     pub fn watched_leader(&self) -> Option<(NodeId, Leadership)> {
-        self.election.watched_leader().filter(|_| self.levels.in_force() > 0)
+        self.election.watched_leader()
     }
 
     /// The process of `node` seems to be gone. Returns whether the election starts to probe it.
@@ -113,9 +109,6 @@ impl Controller {
 
     /// On the leader: raises a limit, if every member responds and has the room.
     pub fn raise_limit(&mut self, limit: &Limit, value: u64, by: Who) -> Result<(), LimitRefusal> {
-        if self.levels.in_use() < limit.id.level() {
-            return Err(LimitRefusal::NotFinalized(limit.id.level()));
-        }
         let nodes = self.members.list().members().map(ListedMember::node);
         let nodes =
             nodes.filter(|node| *node == self.own || !self.mutants.has(Mutant::RaiseWithoutRoom));
@@ -218,7 +211,6 @@ impl Controller {
             },
             astray: astray || self.election.is_excluded(),
             always_follower: self.overwrite.modes().always_follower,
-            has_marks: self.levels.in_use() >= OUTPUT_LEVEL,
         };
         let contests = self.history().contests();
         let plan =

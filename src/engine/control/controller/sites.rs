@@ -14,7 +14,6 @@ use crate::sites::edit::SiteEdit;
 use crate::sites::progress::{Progress, ProgressReport};
 use crate::sites::switch::{Situation, Step, Switch, SwitchRefusal};
 use quorate_base::frame::history::Seen;
-use quorate_base::frame::levels::SITES_LEVEL;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::mutants::Mutant;
@@ -93,9 +92,6 @@ impl Controller {
 
     pub(super) fn tick_sites(&mut self, now: Nanos) {
         let Some(sites) = self.members.list().sites() else { return };
-        if self.levels.in_use() < SITES_LEVEL {
-            return;
-        }
         self.report_progress(now);
         let begun = self.members.list().outgoing_voters().next().is_some();
         if begun != self.is_switching_sites() && (begun || self.members.is_committed(self.commit()))

@@ -5,7 +5,6 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::Controller;
 use crate::membership::changes::MembershipChange;
 use crate::membership::tie_breakers::{Heard, Promotion, Votes};
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, NodeId};
@@ -14,7 +13,7 @@ impl Controller {
     fn votes(&self) -> Votes<'_, impl Fn(NodeId) -> Heard> {
         let founding_level = self.shared.words().founding_level.load(Relaxed);
         let never_silent = self.mutants.has(Mutant::KeepSilentTieBreaker);
-        Votes::new(self.members.list(), self.levels.in_use(), founding_level, move |node| {
+        Votes::new(self.members.list(), founding_level, move |node| {
             let silence_ns =
                 if never_silent { 0 } else { self.election.silence_ns(self.now, node) };
             Heard {
@@ -27,8 +26,8 @@ impl Controller {
     }
 
     pub(super) fn adjust_tie_breakers(&mut self, now: Nanos) {
-        if !Capability::TieBreakers.is_enabled_at(self.levels.in_use()) || self.is_switching_sites()
-        {
+        // The founding level is unknown until the first entry is applied.
+        if self.levels.in_force() == 0 || self.is_switching_sites() {
             return;
         }
         let Some(adjustment) = self.votes().next_change() else { return };
@@ -39,11 +38,7 @@ impl Controller {
     #[must_use]
     pub fn promotion(&self, request: &MembershipChange) -> Promotion {
         match *request {
-            MembershipChange::Promote { node, .. }
-                if Capability::TieBreakers.is_enabled_at(self.levels.in_use()) =>
-            {
-                self.votes().promotion(node)
-            }
+            MembershipChange::Promote { node, .. } => self.votes().promotion(node),
             _ => Promotion::Ordinary,
         }
     }

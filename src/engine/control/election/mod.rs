@@ -97,9 +97,6 @@ use quorate_base::link::{
 };
 use quorate_base::types::{Generation, Leadership, Nanos, NodeId, Position, Tail, Term};
 
-#[doc(hidden)]
-pub use self::CoreStatus as Glance;
-
 /// Interval between announcements of a leader or of a node without a role, at the default leader timeout.
 const LEADER_ANNOUNCE_NS: u64 = 50 * Nanos::MILLISECOND;
 /// Heartbeat intervals in a leader timeout, unless the interval is set.

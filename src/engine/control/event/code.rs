@@ -487,11 +487,11 @@ catalogue! {
         "A confirmed recovery, a start-up overwrite or the resulting discard failed. The node starts again."
         "Correct the cause that the text names, then run `quorate recover`.",
     1380 EDGE_IGNORES_SETTINGS Warning
-        "A location has modules with settings, but its edge runs an older release and starts them without."
-        "Upgrade the edge.",
+        "No longer reported."
+        "",
     1381 EDGE_MAY_NOT_READ_RUNS Warning
-        "The leader packs commands into runs, and a connected edge runs an older release. It stops copying the log at the first run that it cannot read."
-        "Upgrade the edge.",
+        "No longer reported."
+        "",
     1382 MODULES_FAILING Warning
         "A module on the leader or on an edge has failed three times in a row, without running for a minute in between."
         "Run `quorate location status` for its last exit status and output.",
@@ -597,7 +597,7 @@ catalogue! {
         "Correct the named cause, then send the gateway SIGHUP.",
     1562 FIX_CHANGE_DEFERRED Warning
         "A changed setting applies only from the counterparty's next Logon."
-        "Run `quorate upgrade finalize`.",
+        "Raise the service version to that of the gateway's build.",
     1563 FIX_THROTTLED Warning
         "A counterparty has exceeded its throttle."
         "Ask the counterparty to slow down, or raise its throttle.",
@@ -617,6 +617,6 @@ catalogue! {
         "The cluster gave up messages to a dialled counterparty, because they were stale, or because of a reset, a Logout or a suspension."
         "Check that the service handles `Notice::Undelivered`.",
     1575 FIX_EARLIER_RULES Info
-        "A connection follows the session rules of an earlier release, because the cluster does not take the current ones yet."
-        "Run `upgrade finalize`, and raise the service version if the new build adds one.",
+        "A connection follows the session rules of an earlier release, because the service version in force lacks the current ones."
+        "Raise the service version to that of the gateway's build.",
 }

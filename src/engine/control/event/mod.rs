@@ -1,6 +1,6 @@
 //! The events of the election, catch-up and disk state machines.
 
-pub(crate) mod code;
+pub mod code;
 mod describe;
 #[cfg(feature = "json")]
 pub mod fields;

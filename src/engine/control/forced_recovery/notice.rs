@@ -8,17 +8,17 @@ use crate::message::{ControlDatagram, Envelope, Message};
 use quorate_base::generations::Holding;
 use quorate_base::types::{Generation, NodeId, Position, Sequence};
 
-/// The sender runs release 0.1.5 or later.
-const COMPLETE: u16 = 1;
+/// The message has a notice.
+const PRESENT: u16 = 1;
 const IDLE: u16 = 2;
 const HAS_REMOVED: u16 = 4;
-/// The sender does not know that its log lacks the history facts. Releases before 0.1.6 never set it.
+/// The sender does not know that its log lacks the history facts.
 const MAY_HAVE_FACTS: u16 = 8;
 /// Four bits of the flags hold the leader's id, unless that is the sender.
 const LEADER_SHIFT: u16 = 4;
 const LEADER_MASK: u16 = 15;
-/// Release 0.1.4 reads the field of the last entry as an uptime. This bit makes it the newcomer.
-const SENIOR: u64 = 1 << 62;
+/// Release 0.1.8 may set this bit in the field of the last entry. It means nothing.
+const IGNORED: u64 = 1 << 62;
 
 impl HistoryNotice {
     /// Adds the notice to the encoding of `message`, if that kind of message has one.
@@ -26,7 +26,7 @@ impl HistoryNotice {
         let record = self.record.unwrap_or_default();
         let is_idle = self.activity < Activity::Serving;
         let mut flags =
-            COMPLETE | (u16::from(is_idle) * IDLE) | (u16::from(record.has_removed) * HAS_REMOVED);
+            PRESENT | (u16::from(is_idle) * IDLE) | (u16::from(record.has_removed) * HAS_REMOVED);
         match message {
             Message::Lead { .. } => wire.first.set(self.log.end.0),
             Message::Gone { .. } => {
@@ -36,8 +36,7 @@ impl HistoryNotice {
             _ => return,
         }
         wire.flags.set(wire.flags.get() | flags);
-        let is_senior = !is_idle && record.outvoted != Nodes::default();
-        wire.instance.set((self.log.entry.0 + 1) | (u64::from(is_senior) * SENIOR));
+        wire.instance.set(self.log.entry.0 + 1);
         wire.round.set(record.replaces.map_or(0, Generation::to_u64));
         // Some member votes, so this is never `u32::MAX`, which a receiver would reject.
         wire.last_term.set(u32::from(record.forced.0) << u16::BITS | u32::from(record.outvoted.0));
@@ -59,15 +58,15 @@ impl HistoryNotice {
     pub(crate) fn read(envelope: &Envelope, bytes: &[u8]) -> Option<Self> {
         let wire = ControlDatagram::ref_from_bytes(bytes).ok()?;
         let flags = wire.flags.get();
-        let is_complete = flags & COMPLETE != 0;
+        if flags & PRESENT == 0 {
+            return None;
+        }
         let (leader, end) = match envelope.message {
             Message::Lead { .. } => (envelope.from, wire.first),
-            Message::Gone { .. } if is_complete => {
-                (NodeId(flags >> LEADER_SHIFT & LEADER_MASK), wire.second)
-            }
+            Message::Gone { .. } => (NodeId(flags >> LEADER_SHIFT & LEADER_MASK), wire.second),
             _ => return None,
         };
-        let entry = (wire.instance.get() & !SENIOR).checked_sub(1);
+        let entry = (wire.instance.get() & !IGNORED).checked_sub(1)?;
         let replaces = wire.round.get();
         let record = Record {
             replaces: (replaces != 0).then(|| Generation::from_u64(replaces)),
@@ -77,11 +76,11 @@ impl HistoryNotice {
         };
         let log = Holding {
             generation: envelope.leadership.generation,
-            entry: Sequence(entry.filter(|_| is_complete).unwrap_or(0)),
+            entry: Sequence(entry),
             end: Position(end.get()),
         };
         let activity = if flags & IDLE == 0 { Activity::Serving } else { Activity::Idle };
-        Some(Self { leader, log, activity, record: (wire.instance.get() != 0).then_some(record) })
+        Some(Self { leader, log, activity, record: Some(record) })
     }
 }
 
@@ -91,7 +90,6 @@ mod tests {
 
     use super::*;
     use crate::admission::GroupConstants;
-    use crate::forced_recovery::precedence::{Listener, Verdict};
     use quorate_base::types::{GroupId, Leadership, Term};
 
     const OLD: Generation = Generation { counter: 1, random: 5 };
@@ -121,50 +119,13 @@ mod tests {
             let (envelope, mut wire) = encoded(message);
             notice.write(&message, &mut wire);
             assert_eq!(HistoryNotice::read(&envelope, wire.as_bytes()), Some(notice));
+            wire.instance.set(wire.instance.get() | IGNORED);
+            assert_eq!(HistoryNotice::read(&envelope, wire.as_bytes()), Some(notice));
             assert_eq!(Envelope::decode(wire.as_bytes(), GroupId(1)).unwrap().0, envelope);
         }
-        let (envelope, wire) = encoded(gone);
-        assert_eq!(HistoryNotice::read(&envelope, wire.as_bytes()), None);
-    }
-
-    #[test]
-    fn release_0_1_4_reads_a_long_uptime_only_from_a_serving_leader_that_has_outvoted_members() {
-        const CENTURY_NS: u64 = 100 * 366 * 24 * 3600 * 1_000_000_000;
-        let log = Holding { generation: NEW, entry: Sequence(7), end: Position(640) };
-        for (activity, outvoted, is_senior) in [
-            (Activity::Serving, Nodes(6), true),
-            (Activity::Serving, Nodes(0), false),
-            (Activity::Idle, Nodes(6), false),
-            (Activity::Idle, Nodes(0), false),
-        ] {
-            let record = Some(Record { outvoted, ..Record::default() });
-            let (_, mut wire) = encoded(LEAD);
-            HistoryNotice { leader: NodeId(1), log, activity, record }.write(&LEAD, &mut wire);
-            assert_eq!(wire.instance.get() > CENTURY_NS, is_senior, "{activity:?} {outvoted:?}");
-        }
-    }
-
-    #[test]
-    fn leader_of_an_older_release_stops_what_it_has_replaced() {
-        let listener = Listener {
-            node: NodeId(0),
-            leader: Some(NodeId(0)),
-            log: Holding { generation: OLD, ..Holding::default() },
-            activity: Activity::Serving,
-            record: Record::default(),
-            is_recalled: false,
-        };
-        // Release 0.1.3 sends neither field, and 0.1.4 an uptime and what it replaces.
-        for (uptime, replaces, verdict) in [
-            (0, 0, Verdict::Leave(NEW)),
-            (9, OLD.to_u64(), Verdict::Leave(NEW)),
-            (9, 0, Verdict::GoOn),
-        ] {
-            let (envelope, mut wire) = encoded(LEAD);
-            wire.instance.set(uptime);
-            wire.round.set(replaces);
-            let notice = HistoryNotice::read(&envelope, wire.as_bytes()).unwrap();
-            assert_eq!((listener.verdict(&notice), notice.log.entry), (verdict, Sequence(0)));
+        for message in [LEAD, gone] {
+            let (envelope, wire) = encoded(message);
+            assert_eq!(HistoryNotice::read(&envelope, wire.as_bytes()), None);
         }
     }
 }

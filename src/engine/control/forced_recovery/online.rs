@@ -42,8 +42,6 @@ pub struct Survivor {
     /// It takes part in no election: it waits for an operator, or an earlier recovery was interrupted.
     pub astray: bool,
     pub always_follower: bool,
-    /// The group has reached the feature level of the member list's marks.
-    pub has_marks: bool,
 }
 
 /// Why a running node is not recovered.
@@ -61,10 +59,6 @@ pub enum Refusal {
         "the required number of nodes is {required}, but only {answering} of the voters answer"
     )]
     TooFew { required: usize, answering: usize },
-    #[error(
-        "requiring more than one node needs feature level 3; require 1, then promote the others"
-    )]
-    Level,
     #[error("this program does not restart its node; stop it, then run `recover`")]
     Unsupervised,
     #[error("a recovery is in progress")]
@@ -118,9 +112,6 @@ pub fn recovery_list(
     let answering = 1 + list.members().filter(rejoins).count();
     if answering < request.required {
         return Err(Refusal::TooFew { required: request.required, answering });
-    }
-    if !survivor.has_marks {
-        return Err(Refusal::Level);
     }
     Ok(only_voter.map(|member| match list.find(member.node()).filter(rejoins) {
         Some(before) => rejoining(member, before.priority),

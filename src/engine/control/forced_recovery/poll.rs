@@ -6,9 +6,9 @@
 //! * A member of another history that has a leader, or is about to elect one, counts as led.
 
 use super::rules::OverrideRefusal;
-use crate::disk::DiskState;
 use crate::history::statement::Statement;
 use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
+use crate::monitor::disk::DiskState;
 use quorate_base::frame::members::MemberList;
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, GroupId, Leadership, Nanos, NodeId};

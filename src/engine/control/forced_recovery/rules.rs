@@ -30,10 +30,6 @@ pub enum OverrideRefusal {
     /// The recovering node is not among the survivors.
     #[error("node {0} starts the new generation and must be one of its voters")]
     NotNamed(NodeId),
-    /// Never returned: any member can be recovered.
-    #[doc(hidden)]
-    #[error("node {0} is an observer")]
-    Observer(NodeId),
     /// The node has never been part of the cluster.
     #[error("node {0} has never been part of the cluster: it has no data to recover from")]
     Stateless(NodeId),
@@ -104,12 +100,6 @@ pub enum OverrideRefusal {
          be behind a firewall for UDP. Stop it or, if it is certainly down, pass --assume-down {0}"
     )]
     Listening(NodeId),
-    /// The named peer has the leader of a history that this node cannot join with any of its log.
-    #[error(
-        "node {0} is in contact with the leader of another history, which this node can join only \
-         without its log. If that history is the real one, repeat the command with --all"
-    )]
-    OtherHistory(NodeId),
 }
 
 /// The member list of a generation that is forced on `own`. The `named` survivors are its voters. All other
@@ -185,15 +175,6 @@ pub fn may_overwrite(
     let of = |member: &Member| said.iter().find(|(from, _)| *from == member.node);
     let opinions: Vec<_> = members.iter().map(|member| of(member).map(|(_, said)| *said)).collect();
     if can_elect(&members, &opinions) { Err(OverrideRefusal::Others) } else { Ok(()) }
-}
-
-/// Checks that this node may discard entries because the cluster continues. Returns a peer that has a leader.
-///
-/// # Errors
-/// No peer has a leader.
-pub fn may_give_up(said: &[(NodeId, PreVoteReply)]) -> Result<NodeId, OverrideRefusal> {
-    let led = said.iter().find(|(_, pre_vote)| pre_vote.hears);
-    led.map(|(node, _)| *node).ok_or(OverrideRefusal::Leaderless)
 }
 
 /// Checks that the cluster needs a forced recovery on `own`. `said` has the pre-vote responses of the reachable
@@ -411,14 +392,6 @@ mod tests {
         assert_eq!(judged(&[(1, led)]), Some(OverrideRefusal::Leads(NodeId(1))));
         let blank = may_overwrite(&list(3), (NodeId(0), VoterStatus::Stateless), &[]);
         assert_eq!(blank, Err(OverrideRefusal::Stateless(NodeId(0))));
-    }
-
-    #[test]
-    fn discard_needs_a_peer_with_a_leader() {
-        let lone = (NodeId(1), pre_vote(VoterStatus::Clean, 9, 640));
-        assert_eq!(may_give_up(&[lone]), Err(OverrideRefusal::Leaderless));
-        let led = (NodeId(2), PreVoteReply { hears: true, ..lone.1 });
-        assert_eq!(may_give_up(&[lone, led]), Ok(NodeId(2)));
     }
 
     #[test]

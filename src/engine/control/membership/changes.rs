@@ -25,9 +25,6 @@ use quorate_base::link::{ControlToCore, ListInForce, ListRequest, MemberProgress
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Commit, Nanos, NodeId, Position, Sequence};
 
-#[doc(hidden)]
-pub use self::{ChangeProgress as Fate, ChangeRefusal as WishRefusal, MembershipChange as Wish};
-
 /// Interval between checks of an open request, ns.
 const AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
 /// The timeout of a request that the leader starts by itself, ns.
@@ -335,14 +332,8 @@ impl Changes {
         self.list().pact().filter(|primary| primary.alone != self.own || self.granted)
     }
 
-    /// The current and the configured number of voters, if the current ones are no majority of the configured.
+    /// The current and the intended number of voters, if the current ones are no majority of the intended.
     /// That is so after a forced recovery, until the other nodes are promoted again.
-    #[must_use]
-    pub fn few_voters(&self) -> Option<(usize, usize)> {
-        self.few_voters_of(&self.configured)
-    }
-
-    /// As [`Changes::few_voters`], compared with the voters of `intended`.
     pub(crate) fn few_voters_of(&self, intended: &MemberList) -> Option<(usize, usize)> {
         let stays = |node| self.list().members().any(|member| member.node() == node);
         let voters = |list| members(list).iter().filter(|it| it.voter && stays(it.node)).count();
@@ -429,12 +420,9 @@ impl Changes {
         (self.readdressed, self.logs_addresses) = (list.copied(), false);
     }
 
-    /// Makes this node log the overriding addresses whenever it leads, unless they would be the
-    /// log's first DNS names and not all members support those.
-    pub fn log_addresses(&mut self, names_supported: bool) {
-        let has_names = |list: &MemberList| list.hosts().next().is_some();
-        self.logs_addresses =
-            names_supported || has_names(self.list()) || !has_names(&self.addressed());
+    /// Makes this node log the overriding addresses whenever it leads.
+    pub const fn log_addresses(&mut self) {
+        self.logs_addresses = true;
     }
 
     /// Whether the override has served its purpose: the member list is committed and has the new

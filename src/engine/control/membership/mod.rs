@@ -10,7 +10,7 @@
 //! * A change adds or removes at most one voter, so majorities of consecutive lists overlap.
 //! * A node is promoted only if it is clean and has acknowledged the committed log.
 
-pub(crate) mod changes;
+pub mod changes;
 pub mod tie_breakers;
 
 use crate::election::Member;

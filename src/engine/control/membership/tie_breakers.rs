@@ -60,7 +60,6 @@ pub enum Promotion {
 /// The voters of a member list, divided into main nodes and those that never lead.
 pub(crate) struct Votes<'a, H> {
     list: &'a MemberList,
-    level: u64,
     founding_level: u64,
     heard: H,
 }
@@ -70,13 +69,8 @@ const fn is_marked(member: &ListedMember) -> bool {
 }
 
 impl<'a, H: Fn(NodeId) -> Heard> Votes<'a, H> {
-    pub(crate) const fn new(
-        list: &'a MemberList,
-        level: u64,
-        founding_level: u64,
-        heard: H,
-    ) -> Self {
-        Self { list, level, founding_level, heard }
+    pub(crate) const fn new(list: &'a MemberList, founding_level: u64, heard: H) -> Self {
+        Self { list, founding_level, heard }
     }
 
     /// The change that the leader makes next.
@@ -95,7 +89,7 @@ impl<'a, H: Fn(NodeId) -> Heard> Votes<'a, H> {
         if self.is_standby(node) {
             // It gets no vote now, and the leader of its site will count again.
             Promotion::Ordinary
-        } else if self.has_tie() && Capability::MarkedTieBreaker.is_enabled_at(self.level) {
+        } else if self.has_tie() {
             Promotion::TieBreaker
         } else if self.has_room() && !self.began_with_marks() {
             Promotion::Ordinary

@@ -11,9 +11,6 @@ pub use quorate_base::disk::DiskSettings;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, Position};
 
-#[doc(hidden)]
-pub use self::DiskSample as DiskFacts;
-
 /// Hysteresis: free space must exceed a threshold by the threshold divided by this to count as recovered.
 const BACK_PARTS: u64 = 8;
 

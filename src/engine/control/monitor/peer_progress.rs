@@ -5,9 +5,6 @@
 use crate::message::{Envelope, Message};
 use quorate_base::types::{Durable, NodeId, Position};
 
-#[doc(hidden)]
-pub use self::PeerProgress as Holdings;
-
 /// The synced log position of each peer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PeerProgress {

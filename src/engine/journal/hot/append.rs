@@ -126,16 +126,6 @@ fn write_header(frame: &mut [u8], header: &FrameHeader, before: Predecessor) -> 
 }
 
 impl<M: SegmentMemory> HotLog<M> {
-    #[doc(hidden)] // the released form of `append_burst`
-    pub fn append_run(
-        &mut self,
-        stamp: (Term, Timestamp),
-        first_bytes: usize,
-        write: impl FnOnce(&mut Burst<'_>),
-    ) -> Result<(), ClaimError> {
-        self.append_burst(stamp.0, stamp.1, first_bytes, write)
-    }
-
     /// Appends the commands that `write` pushes, and publishes them with one store: after a crash
     /// the log has all of them or none. The first push always succeeds if its payload has
     /// `first_bytes`, and `write` must make it.

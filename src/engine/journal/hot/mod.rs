@@ -29,8 +29,6 @@ use core::fmt;
 
 use zerocopy::FromBytes;
 
-#[doc(hidden)]
-pub use append::Burst as Run;
 pub use append::{Appended, Burst, ClaimError};
 pub use change::{AddError, AddRefusal, TruncationError};
 pub use read::{Chunk, Frames};
@@ -47,9 +45,6 @@ use quorate_base::limits::{
 };
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{CutEpoch, Generation, GroupId, Leadership, Position, Term, Verified};
-
-#[doc(hidden)]
-pub use self::TruncationError as CutError;
 
 /// The settings of a hot log.
 #[derive(Clone, Debug)]

@@ -67,9 +67,6 @@ use quorate_base::limits::{ENTRY_OUTPUT_BYTES_MAX, STREAMS_MAX};
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Chain, Generation, GroupId, Nanos, Position, Sequence, Timestamp};
 
-#[doc(hidden)]
-pub use self::OutputMaintainer as OutputKeeper;
-
 /// The folder of the output files in a data directory.
 pub const OUTPUT_FOLDER: &str = "output/";
 /// Segments that may be without an index file. Older segments are therefore durable.

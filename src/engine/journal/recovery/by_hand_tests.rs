@@ -1,13 +1,10 @@
 //! Manual truncation, recovery and discard, interrupted at every disk change.
 
-use core::sync::atomic::Ordering;
-
 use super::tests::{name, written};
 use super::*;
 use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
 use crate::segment::header::{Content, SegmentHeader};
 use crate::snapshot::SNAPSHOT_FOLDER;
-use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 
 fn boot(rig: &Rig) -> Boot {
@@ -84,7 +81,6 @@ fn manual_truncation_quarantines_both_tiers_and_makes_the_node_provisional() {
 #[test]
 fn stale_bytes_of_reused_hot_segments_are_neither_padding_nor_entries() {
     let mut rig = written(100);
-    rig.node().shared.feature_level.store(LEVEL_7, Ordering::Relaxed);
     rig.fill_to(5 * SEGMENT + 3000);
     let tail = rig.tail();
     assert!(rig.hot_payload(5 * SEGMENT)[9000..].iter().any(|byte| *byte != 0));

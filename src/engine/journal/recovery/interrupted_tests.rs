@@ -52,7 +52,15 @@ fn open_generation(rig: &mut Rig) -> Result<InOrder, RecoveryError> {
     let (leader, time) = (NodeId(0), Timestamp(7));
     let opening = Opening { leadership: OPENED, leader, service_version: 1, list: &list, time };
     let (boot, node) = (open_state(rig).1, rig.node.take().unwrap());
-    opening.append(node.log, &rig.disk, &mut rig.tier, &rig.settings, &node.state, boot)
+    opening.append(
+        None,
+        (node.log, None),
+        &rig.disk,
+        &mut rig.tier,
+        &rig.settings,
+        &node.state,
+        boot,
+    )
 }
 
 /// Returns whether the generation is open. Panics unless it is complete or has left no trace.
@@ -143,7 +151,7 @@ fn interrupted_discard_leaves_the_whole_log_or_none() {
     assert_eq!(outcomes.len(), 2);
 }
 
-/// `recover --discard --all` counts the entries from there.
+/// A discard of the whole log counts the entries from there.
 #[test]
 fn start_of_a_log_is_found_whichever_segments_are_purged() {
     let rig = written(2 * SEGMENT + 3000);

@@ -99,9 +99,6 @@ use quorate_base::types::{
     Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Sequence,
 };
 
-#[doc(hidden)]
-pub use self::{TruncationError as CutError, TruncationReport as CutReport};
-
 /// The configuration that recovery needs.
 #[derive(Clone, Debug)]
 pub struct RecoverySettings {

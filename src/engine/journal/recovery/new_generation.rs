@@ -47,38 +47,13 @@ impl Opening<'_> {
     /// Appends the two entries to `log` in the hot tier, runs recovery to make them durable and to
     /// enter the generation, and records a clean shutdown.
     ///
+    /// `plan` is what an operator gives up. After `known_commit`, the other members may have committed
+    /// other entries than the log has. It is `None` if they cannot commit without this node.
+    ///
     /// # Errors
     /// The errors of a normal start. The next start then finishes or undoes the operation.
+    #[allow(clippy::too_many_arguments)]
     pub fn append<D: Disk, H: HotTier>(
-        &self,
-        log: HotLog<H::Memory>,
-        disk: &D,
-        hot: &mut H,
-        recovery: &RecoverySettings,
-        store: &NodeStateStore<D::File>,
-        boot: Boot,
-    ) -> Result<InOrder, RecoveryError> {
-        self.append_after((log, None), disk, hot, recovery, store, boot)
-    }
-
-    /// As [`Opening::append`]. After `known_commit`, the other members may have committed other
-    /// entries than the log has. It is `None` if they cannot commit without this node.
-    pub fn append_after<D: Disk, H: HotTier>(
-        &self,
-        log: (HotLog<H::Memory>, Option<Commit>),
-        disk: &D,
-        hot: &mut H,
-        recovery: &RecoverySettings,
-        store: &NodeStateStore<D::File>,
-        boot: Boot,
-    ) -> Result<InOrder, RecoveryError> {
-        self.append_planned(None, log, disk, hot, recovery, store, boot)
-    }
-
-    /// As [`Opening::append_after`], and records what an operator gives up.
-    #[doc(hidden)]
-    #[allow(clippy::too_many_arguments)] // those of the released method, and the plan
-    pub fn append_planned<D: Disk, H: HotTier>(
         &self,
         plan: Option<&Plan>,
         (mut log, known_commit): (HotLog<H::Memory>, Option<Commit>),

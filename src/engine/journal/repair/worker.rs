@@ -22,9 +22,6 @@ use quorate_base::frame::Predecessor;
 use quorate_base::link::{RepairCommand, RepairReport, Shared, SnapshotPiece, SnapshotTaken};
 use quorate_base::types::{Nanos, NodeId, Position};
 
-#[doc(hidden)]
-pub use self::RepairWorker as Mender;
-
 /// The repair worker's state machine.
 pub struct RepairWorker<D: Disk> {
     disk: D,

@@ -25,17 +25,10 @@ use super::file::{file_bytes, write_zeroes};
 use super::recycling;
 use crate::space::reclaim;
 use crate::storage::{Disk, DurableFile, HotTier, segment_name};
-use quorate_base::frame::levels::Capability;
 use quorate_base::limits::HOT_SEGMENTS_MAX;
 use quorate_base::link::{AllocatorLink, SegmentOpened, SegmentReady, Shared, mail};
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Nanos, Position};
-
-#[doc(hidden)]
-pub use self::{
-    AllocatorEvent as KeeperEvent, AllocatorSettings as KeeperSettings,
-    AllocatorStep as KeeperStep, SegmentAllocator as Keeper,
-};
 
 /// Settings of the segment allocator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -390,10 +383,7 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
     }
 
     fn populate(&mut self, offset: u64) -> io::Result<Stage<D::File, H::Memory, H::View>> {
-        // The tools of older releases take any byte after the end of a hot segment's frames for damage.
-        let allows_stale = Capability::UnzeroedSegments
-            .is_enabled_at(self.shared.words().feature_level.load(Ordering::Relaxed));
-        let is_reused = offset == 0 && allows_stale && self.hot.reuse(self.next);
+        let is_reused = offset == 0 && self.hot.reuse(self.next);
         if !is_reused {
             if offset == 0 {
                 self.create_hot()?;

@@ -12,9 +12,6 @@ use quorate_base::frame::run;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::{Chain, GroupId, Position};
 
-#[doc(hidden)]
-pub use self::Presence as Standing;
-
 /// What the segment files hold at a position. Unrelated to a node's voter status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Presence {

@@ -27,9 +27,6 @@ use quorate_base::types::{Generation, Leadership, Position, Sequence, SessionId,
 
 pub use walker::Walker;
 
-#[doc(hidden)]
-pub use self::ReadFailure as Trouble;
-
 /// Bytes read at once, unless a frame needs more.
 const READ_BYTES: usize = 256 * 1024;
 

@@ -194,6 +194,8 @@ pub struct Demand {
 pub struct Budget {
     pub reserve: LogReserve,
     failed: Option<Attempt>,
+    /// The usable space with which the last two attempts in a row began, if the sizes said that they would not fit.
+    began_with_bytes: [u64; 2],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -205,7 +207,7 @@ struct Attempt {
 impl Budget {
     #[must_use]
     pub const fn new(reserve: LogReserve) -> Self {
-        Self { reserve, failed: None }
+        Self { reserve, failed: None, began_with_bytes: [0; 2] }
     }
 
     /// Whether the last attempt ran out of space, or was refused.
@@ -224,7 +226,7 @@ impl Budget {
         let whole = reserve.limit_at(free);
         let lent = whole.lending(demand.returned_bytes);
         if demand.bytes.saturating_add(lent.floor_bytes) <= free {
-            self.failed = None;
+            *self = Self::new(reserve);
             return Ok(lent);
         }
         // The sizes say no, but a file system may compress, or keep blocks for root. So the work is tried once, without
@@ -238,13 +240,18 @@ impl Budget {
         if self.failed.is_some_and(is_futile) {
             return Err(whole.no_room(demand.bytes, free).into());
         }
+        let earlier_bytes = if self.has_failed() { self.began_with_bytes[1] } else { 0 };
+        self.began_with_bytes = [earlier_bytes, usable_bytes];
         self.failed = None;
         Ok(limit)
     }
 
     /// Notes that an attempt within `limit` has run out of space. Call it once its files are gone.
     pub fn ran_out(&mut self, disk: &impl Disk, limit: Limit) {
-        let usable_bytes = free_bytes(disk).unwrap_or(0).saturating_sub(limit.floor_bytes);
+        let reported_bytes = free_bytes(disk).unwrap_or(0).saturating_sub(limit.floor_bytes);
+        // XFS and btrfs report the space of a deleted file late, which would pass for more space to try each time.
+        let [earlier_bytes, last_bytes] = self.began_with_bytes;
+        let usable_bytes = reported_bytes.max(earlier_bytes.min(last_bytes));
         self.failed = Some(Attempt { usable_bytes, had_floor: limit.floor_bytes > 0 });
     }
 

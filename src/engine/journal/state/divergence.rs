@@ -9,9 +9,6 @@ use std::io;
 use crate::storage::{Disk, DurableFile};
 use quorate_base::types::{Position, Sequence};
 
-#[doc(hidden)]
-pub use self::DivergencePoint as Parting;
-
 /// Name of the file in a data directory.
 pub const PARTING_NAME: &str = "parting";
 /// Longest line: three numbers.

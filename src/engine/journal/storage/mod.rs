@@ -118,15 +118,6 @@ pub trait DurableFile {
     /// # Errors
     /// Any I/O error.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Performs several writes, each given as bytes and offset. A node does not call this; it remains
-    /// for programs that were written for 0.1.2.
-    ///
-    /// # Errors
-    /// Any I/O error.
-    #[doc(hidden)]
-    fn write_together(&mut self, writes: &[(&[u8], u64)]) -> io::Result<()> {
-        writes.iter().try_for_each(|&(bytes, offset)| self.write_at(bytes, offset))
-    }
     /// Reads until `bytes` is full or the file ends, and returns the number of bytes read.
     ///
     /// # Errors

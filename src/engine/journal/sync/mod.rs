@@ -317,12 +317,6 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         self.failure.as_ref()
     }
 
-    /// Whether a truncation is postponed, normally because the disk is too full to save the suffix.
-    #[must_use]
-    pub fn cut_waits_for_space(&self) -> bool {
-        self.truncation.is_some()
-    }
-
     /// The end of the verified log, or `None` if the core is in another truncation epoch.
     fn verified(&self) -> Option<Position> {
         let words = self.shared.words();

@@ -295,7 +295,7 @@ fn truncation_waits_for_space_to_save_the_suffix() {
     rig.disk.set_space(Some(4200));
     rig.ask_cut(at);
     assert_eq!(rig.step_sync(), 0);
-    assert!(rig.node().syncer.cut_waits_for_space() && !rig.node().failed);
+    assert!(rig.node().syncer.truncation.is_some() && !rig.node().failed);
     assert!(quarantined(&rig).is_empty(), "half a file is removed");
     assert!(rig.node().state.state().unwrap().truncation.is_none(), "nothing is cut unsaved");
     rig.disk.set_space(None);

@@ -321,7 +321,13 @@ fn definition(node: Node<'_, '_>, tag: u32) -> Result<Definition> {
     // The list of messages decides which types exist.
     let is_open = flag(node, "allowOtherValues")? || tag == tag::MSG_TYPE;
     let values = elements(node).filter(|value| value.has_tag_name("value") && !is_open);
-    let values = values.map(|value| Ok(attribute(value, "enum")?.into()));
+    let values = values.map(|value| match attribute(value, "enum")? {
+        // `Dictionary::load` replaces invalid bytes, and no message would have the resulting value.
+        text if text.contains(char::REPLACEMENT_CHARACTER) => {
+            Err(at(value, "the value is not valid UTF-8; save the file as UTF-8".to_owned()))
+        }
+        text => Ok(text.into()),
+    });
     let is_password = matches!(format, Format::Text | Format::Data)
         && attribute(node, "name")?.to_ascii_lowercase().ends_with("password");
     Ok(Definition {

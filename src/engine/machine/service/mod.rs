@@ -8,7 +8,6 @@
 #[doc(hidden)]
 pub mod built_in;
 mod capacity;
-mod compat;
 #[doc(hidden)]
 pub mod describe;
 #[doc(hidden)]
@@ -42,16 +41,12 @@ pub(crate) mod work;
 
 use core::ops::RangeInclusive;
 
-use built_in::feature_gate::FeatureGate;
-
 pub use built_in::book::{Book, BookLimits};
 pub use built_in::echo::Echo;
 pub use built_in::sequencer::Sequencer;
 #[doc(hidden)]
 pub use built_in::{BuiltIn, ServiceKind};
 pub use capacity::Capacity;
-#[doc(hidden)]
-pub use compat::*;
 pub use effects::Context;
 #[doc(hidden)]
 pub use effects::Effects;
@@ -209,11 +204,6 @@ pub trait Service: Send {
     /// Of a typed service that accepts FIX sessions: the operators' access to them.
     #[doc(hidden)]
     fn as_fix_acceptor(&mut self) -> Option<&mut dyn fix_acceptor::FixAcceptor> {
-        None
-    }
-    /// The gate of a built-in service's new command form.
-    #[doc(hidden)]
-    fn feature_gate(&self) -> Option<std::sync::Arc<FeatureGate>> {
         None
     }
 }

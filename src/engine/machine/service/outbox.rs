@@ -162,12 +162,6 @@ impl Outbox {
     pub(crate) fn reserve(&mut self) {
         *self = self.copy_with_room(self.room);
     }
-    /// The limit of a cluster at this feature level, unless an entry has raised it.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn standard_limit(level: u64) -> u64 {
-        initial_limit(EVENTS_MAX, level) as u64
-    }
     /// Selects the limit and the image of a feature level. Lower it only before a restore.
     pub(crate) fn use_level(&mut self, level: u64) {
         self.level = level;

@@ -181,18 +181,6 @@ fn streams_and_image_version_7_start_at_the_switch() {
 }
 
 #[test]
-fn snapshot_remembers_whether_the_cluster_may_pack_runs() {
-    for (began, level, allowed) in [(0, 4, false), (3, 4, false), (4, 4, true), (3, 5, true)] {
-        let mut log = Log::new(Reporter::default(), began);
-        log.apply(Kind::GroupSetting, LevelRecord::new(level, FIRST).as_bytes());
-        let mut copy = Log::new(Reporter::default(), 0);
-        copy.0.restore(&mut &log.image()[..]).unwrap();
-        assert_eq!(copy.0.feature_level(), level);
-        assert_eq!([log.0.allows_runs(), copy.0.allows_runs()], [allowed; 2], "{began} to {level}");
-    }
-}
-
-#[test]
 fn snapshot_tells_a_new_cluster_from_an_upgraded_one() {
     for (began, recorded) in [(0, 0), (7, 0), (8, 8)] {
         let mut log = Log::new(Reporter::default(), began);

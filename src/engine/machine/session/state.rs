@@ -204,8 +204,6 @@ pub struct State<S> {
     identities: Identities,
     /// 0, or at least [`OUTPUT_LEVEL`]. The state does not record levels 1 and 2.
     feature_level: u64,
-    /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
-    allows_runs: bool,
     /// See [`State::founding_level`].
     founding_level: u64,
     sequence: Sequence,
@@ -223,7 +221,6 @@ pub struct State<S> {
     checks_types: bool,
     /// The service version in force. It is in snapshots but not in the state hash.
     version: u32,
-    upgraded: bool,
     verifier: Verifier,
     stopped: Option<ApplyStop>,
     /// Not in snapshots or the state hash: it is known before the entries that say so are applied.
@@ -258,7 +255,6 @@ impl<S: Service> State<S> {
             output: RefCell::default(),
             identities: Identities::default(),
             feature_level: 0,
-            allows_runs: false,
             founding_level: 0,
             sequence: Sequence(0),
             time: Timestamp(0),
@@ -268,7 +264,6 @@ impl<S: Service> State<S> {
             history: Box::default(),
             locations: Locations::default(),
             version,
-            upgraded: false,
             verifier: Verifier::default(),
             stopped: None,
             skipped: Skipped::default(),
@@ -293,7 +288,6 @@ impl<S: Service> State<S> {
             output: self.output,
             identities: self.identities,
             feature_level: self.feature_level,
-            allows_runs: self.allows_runs,
             founding_level: self.founding_level,
             sequence: self.sequence,
             time: self.time,
@@ -306,7 +300,6 @@ impl<S: Service> State<S> {
             limits: self.limits,
             checks_types: self.checks_types,
             version: self.version,
-            upgraded: self.upgraded,
             verifier: self.verifier,
             stopped: self.stopped,
             skipped: self.skipped,
@@ -404,22 +397,12 @@ impl<S: Service> State<S> {
     pub fn feature_level(&self) -> u64 {
         self.feature_level
     }
-    /// Whether runs break no reader that the cluster may still have: the upgrade is finalized, the
-    /// cluster began at level 4, or this state has applied a run.
-    #[inline]
-    pub fn allows_runs(&self) -> bool {
-        self.allows_runs
-    }
     /// The feature level of the first entry, or 0 if that was below level 8. It tells a new
     /// cluster from an upgraded one, which keeps the behaviour that its operators know.
     #[doc(hidden)]
     #[inline]
     pub fn founding_level(&self) -> u64 {
         self.founding_level
-    }
-    fn update_allows_runs(&mut self) {
-        self.allows_runs |= Capability::RunsAfterUpgrade.is_enabled_at(self.feature_level)
-            || self.output.get_mut().lineage().first_entry() == Some(Sequence(1));
     }
     /// Call it whenever the feature level or the recorded schema has changed.
     fn update_type_rules(&mut self) {
@@ -485,10 +468,6 @@ impl<S: Service> State<S> {
     /// change) while that is unknown.
     pub fn version_for_term(&self, log_is_empty: bool) -> u32 {
         if log_is_empty || self.sequence.0 > 0 { self.version } else { 0 }
-    }
-    /// Whether one of the entries applied to this state has raised the version.
-    pub fn has_upgraded(&self) -> bool {
-        self.upgraded
     }
     /// Why no further entry may be applied. Check it after [`State::apply_frame`].
     #[must_use]
@@ -566,15 +545,14 @@ impl<S: Service> State<S> {
                 .write(SERVICE_ANSWER)
                 .and_then(|()| reply.write(self.service().name().as_bytes()));
         }
-        for (level, query, answer) in [
-            (Capability::FixDelivery.level(), LEVEL_6_QUERY, LEVEL_6_ANSWER),
-            (Capability::DialledQueue.level(), LEVEL_7_QUERY, LEVEL_7_ANSWER),
-            (Capability::DialledEvidence.level(), LEVEL_8_QUERY, LEVEL_8_ANSWER),
-            (Capability::StandardAnswers.level(), LEVEL_9_QUERY, LEVEL_9_ANSWER),
+        for (query, answer) in [
+            (LEVEL_6_QUERY, LEVEL_6_ANSWER),
+            (LEVEL_7_QUERY, LEVEL_7_ANSWER),
+            (LEVEL_8_QUERY, LEVEL_8_ANSWER),
+            (LEVEL_9_QUERY, LEVEL_9_ANSWER),
         ] {
             if let Some(command) = request.strip_prefix(query) {
-                let admits =
-                    self.feature_level >= level && self.schema.admits(self.version, command);
+                let admits = self.schema.admits(self.version, command);
                 return if admits { reply.write(answer) } else { Ok(()) };
             }
         }
@@ -908,7 +886,6 @@ impl<S: Service> State<S> {
             self.identities = Identities::default();
         }
         *self.history = history::read(self.feature_level, reader)?;
-        self.update_allows_runs();
         self.update_type_rules();
         Ok(())
     }
@@ -980,7 +957,6 @@ impl<S: Service> State<S> {
             self.start_owned_names(before);
         }
         self.update_event_origin();
-        self.update_allows_runs();
         self.update_type_rules();
         if enables(Capability::StandardAnswers) {
             let began_with_evidence = self.founding_level == Capability::DialledEvidence.level();
@@ -996,7 +972,6 @@ impl<S: Service> State<S> {
     fn raise_version(&mut self, version: u32) {
         let from = self.version;
         if version > from && self.enter_version(version) {
-            self.upgraded = true;
             let context = self.context(SessionId(0), ClientSequence(0));
             self.effects.get_mut().begin();
             self.service.upgrade(&context.with(&self.effects).publishing(&self.output), from);

@@ -19,7 +19,7 @@ use quorate_base::limits::{
 };
 use quorate_base::types::{ClientSequence, Nanos, Sequence, SessionId, Timestamp};
 
-/// Sessions that one call of [`Sessions::expired`] looks at.
+/// Sessions that one call of [`Sessions::silent`] looks at.
 const EXPIRY_LOOKS: usize = 64;
 /// No slot.
 const NONE: u32 = u32::MAX;
@@ -327,11 +327,8 @@ impl Sessions {
             session.slot.info.active = time;
         }
     }
-    /// The client was heard at `time`, besides the log: keeps the session from expiring *here*. Local, not replicated.
-    pub fn touch(&mut self, session: SessionId, time: Timestamp) {
-        self.hear(session, Nanos(time.0));
-    }
-    /// As [`Sessions::touch`], on the monotonic clock of [`Sessions::silent`].
+    /// Notes that the client was heard at `now`, on the monotonic clock of [`Sessions::silent`]. That keeps
+    /// the session from expiring on this node, and is not replicated.
     pub fn hear(&mut self, session: SessionId, now: Nanos) {
         self.hear_command(session, now);
     }
@@ -354,25 +351,21 @@ impl Sessions {
             chunks: self.store.arena.bytes(kept),
         })
     }
-    /// Looks at some sessions, going round, and names one that has been silent for longer than its timeout: neither in the
-    /// log, nor [touched](Sessions::touch), nor before `not_before` (term start plus grace). Each is named once until it is
-    /// touched or [`Sessions::name_again`] is called. `None` says only that none of those looked at is.
-    pub fn expired(&mut self, time: Timestamp, not_before: Timestamp) -> Option<SessionId> {
-        self.next_expired(time.0, |slot| slot.info.active.0.max(slot.heard).max(not_before.0))
-    }
-    /// As [`Sessions::expired`], on the monotonic clock. Only [`Sessions::hear`] counts as activity,
-    /// because the times in the log are cluster time, which can jump or stand still.
+    /// Looks at some sessions, going round, and names one that has not been [heard](Sessions::hear) for
+    /// longer than its timeout, counted from `not_before` (term start plus grace) at the earliest. Each is
+    /// named once until it is heard or [`Sessions::name_again`] is called. `None` says only that none of
+    /// those looked at is silent.
+    ///
+    /// The times in the log do not count as activity, because cluster time can jump or stand still.
     pub fn silent(&mut self, now: Nanos, not_before: Nanos) -> Option<SessionId> {
-        self.next_expired(now.0, |slot| slot.heard.max(not_before.0))
-    }
-    fn next_expired(&mut self, now: u64, heard: impl Fn(&Slot) -> u64) -> Option<SessionId> {
         for _ in 0..EXPIRY_LOOKS.min(self.count()) {
             if self.cursor == NONE {
                 self.cursor = self.oldest;
             }
             let slot = &mut self.slots[self.cursor as usize];
             self.cursor = slot.newer;
-            if !slot.named && now.saturating_sub(heard(slot)) > slot.info.timeout {
+            if !slot.named && now.0.saturating_sub(slot.heard.max(not_before.0)) > slot.info.timeout
+            {
                 slot.named = true;
                 return Some(slot.info.id);
             }

@@ -18,7 +18,7 @@ use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{Context, Echo, Rejection, Reply, Sequencer, Service};
 use quorate_base::frame::payload::{CommandPrefix, SessionClose, SessionOpen, TimerFired};
 use quorate_base::frame::{FrameHeader, Kind};
-use quorate_base::types::{ClientSequence, Sequence, SessionId, Term, Timestamp};
+use quorate_base::types::{ClientSequence, Nanos, Sequence, SessionId, Term, Timestamp};
 
 const SMALL: SessionLimits = SessionLimits {
     sessions_max: 4,
@@ -408,18 +408,22 @@ fn silent_sessions_are_named_once_and_those_heard_are_not() {
     let all = |table: &mut Sessions, time, not_before| {
         let mut named: Vec<u64> = Vec::new();
         for _ in 0..400 {
-            named.extend(table.expired(Timestamp(time), Timestamp(not_before)).map(|id| id.0));
+            named.extend(table.silent(Nanos(time), Nanos(not_before)).map(|id| id.0));
         }
         named.sort_unstable();
         named
     };
+    let hear_all =
+        |table: &mut Sessions| (1..=200).for_each(|n| table.hear(SessionId(n), Nanos(n)));
     let hash = table.state_hash();
+    hear_all(&mut table);
     assert_eq!(all(&mut table, 110, 0), (1..=9).collect::<Vec<_>>());
     assert!(all(&mut table, 110, 0).is_empty());
-    table.touch(SessionId(4), Timestamp(105));
+    table.hear(SessionId(4), Nanos(105));
     table.name_again();
     assert!(all(&mut table, 300, 250).is_empty(), "the grace of a new leadership");
-    table.touch(SessionId(4), Timestamp(105));
+    hear_all(&mut table);
+    table.hear(SessionId(4), Nanos(105));
     assert!(table.close(SessionId(3)) && !table.close(SessionId(3)));
     assert_eq!(
         all(&mut table, 203, 0),

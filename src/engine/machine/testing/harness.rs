@@ -448,14 +448,11 @@ pub fn identity_name(name: &str) -> IdentityName {
 mod tests {
     use super::*;
     use crate::service::Sequencer;
-    use quorate_base::frame::levels::Capability;
 
     #[test]
-    fn harness_starts_with_every_capability() {
+    fn harness_starts_at_the_newest_level() {
         let harness = Harness::new(Sequencer::new());
         let level = harness.instance.state.founding_level();
-        for (capability, ..) in Capability::DESCRIBED {
-            assert!(capability.is_enabled_at(level), "{capability:?} is missing at level {level}");
-        }
+        assert_eq!(level, NEWEST_LEVEL);
     }
 }

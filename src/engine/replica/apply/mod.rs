@@ -168,7 +168,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
             } else {
                 if let Some(record) = Record::read(kind, payload) {
-                    progress.note_record(self, &record, &batch, now);
+                    progress.note_record(self, &record, &batch);
                     // That call needed the whole core, including the log.
                     frames = self.log.frames(at, end);
                 }

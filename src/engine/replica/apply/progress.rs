@@ -3,7 +3,6 @@
 use super::APPLY_ENTRIES_MAX;
 use super::batch::Batch;
 use super::hash_reports::BatchHashes;
-use crate::cluster::feature_level::raises_level;
 use crate::core::{Core, Now, Work};
 use crate::counters::Counters;
 use crate::leader::cluster_stop::stops_group;
@@ -24,7 +23,6 @@ pub(super) enum Record {
     Expiry(SessionId),
     Setting {
         stops_cluster: bool,
-        raises_level: bool,
     },
 }
 
@@ -36,10 +34,7 @@ impl Record {
         }
         Some(match Expiry::read(payload) {
             Some(expiry) => Self::Expiry(expiry.session),
-            None => Self::Setting {
-                stops_cluster: stops_group(payload),
-                raises_level: raises_level(payload),
-            },
+            None => Self::Setting { stops_cluster: stops_group(payload) },
         })
     }
 }
@@ -146,7 +141,6 @@ impl Progress {
         core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
         record: &Record,
         batch: &Batch,
-        now: Now,
     ) {
         let leads = matches!(core.work, Work::Leader(_));
         let sequence = core.state.sequence();
@@ -170,13 +164,9 @@ impl Progress {
                     core.clients.settle(channel, &core.state);
                 }
             }
-            Record::Setting { stops_cluster, raises_level } => {
+            Record::Setting { stops_cluster } => {
                 self.has_setting = true;
                 self.cluster_stop = stops_cluster.then_some((sequence, self.term));
-                if leads && raises_level {
-                    // Every datagram shows the level, but an idle client would get none.
-                    core.clients.channels.acknowledge_all(now.at);
-                }
                 // Each change is reported separately.
                 if core.controls_changed() || core.limits_changed() {
                     self.pause();

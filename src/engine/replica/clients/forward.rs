@@ -16,7 +16,6 @@ use zerocopy::FromBytes;
 
 use super::gateway::Origin;
 use crate::core::{Core, HelloBytes, Now, Work};
-use quorate_base::frame::levels::Capability;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_transport::channel::claimant::ClaimKind;
@@ -108,8 +107,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Ok((body, _)) = HelloBody::read_from_prefix(hello.bytes()) else { return false };
         let Some(leader) = self.live_leader_address(now) else { return false };
         let (nonce, epoch) = (body.nonce.get(), body.epoch.get());
-        if Capability::SessionTakeover.is_enabled_at(self.state.feature_level())
-            && let Some(routed) = self.serving.forwarding.routes.epoch(nonce)
+        if let Some(routed) = self.serving.forwarding.routes.epoch(nonce)
             && epoch < routed
         {
             // The route of another client of the session makes this hello look delayed, so the

@@ -8,47 +8,30 @@
 //! [`HOLDER_EPOCHS`] above the recorded one, and the next holder must start above that. Thus neither a
 //! replaced client nor a delayed copy of its claim can win the session back. The order goes on
 //! across the sessions of one name, so a delayed hello cannot open a name again that has ended.
-//!
-//! Clients before release 0.1.3 send no id, so only their epochs tell them apart. They raise the epoch
-//! by 2^32 when they resume, and again for each refusal with back-pressure until they are welcomed.
 
 use zerocopy::IntoBytes;
 
 use super::PendingHello;
 use super::gateway::Origin;
-use crate::core::{Core, Now, Work};
+use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::holder::{Holder, HolderRecord};
-use quorate_base::frame::levels::Capability;
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{Nanos, SessionId};
+use quorate_base::types::SessionId;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_machine::service::hash::Fingerprint;
 use quorate_machine::session::Sessions;
-use quorate_transport::channel::claimant::{ClaimKind, Claimant, ID_BIT};
+use quorate_transport::channel::claimant::{ClaimKind, Claimant};
 use quorate_transport::channel::table::ChannelIndex;
 use quorate_transport::stream::datagram::{
-    DatagramKind, HelloBody, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
-    RefuseReason,
+    DatagramKind, HelloBody, REFUSE_LOW_EPOCH, REFUSE_REPLACED, RefuseBody, RefuseReason,
 };
 use quorate_transport::stream::network::Network;
 
 /// The epochs that a holder may use before it needs a new record. Each reconnection takes a few.
 const HOLDER_EPOCHS: u64 = 1 << 16;
-/// The least distance between the epochs of two holders, unless both are old clients.
+/// The least distance between the epochs of two holders.
 const TAKEOVER_EPOCHS: u64 = 1 << 31;
-/// The recorded id of an old client is this plus its port, which is 0 behind a gateway.
-const OLD_CLIENT: u64 = 1 << 16;
-/// The recorded id of a session that waits for its next client.
-const NOBODY: u64 = 1;
-
-/// An old client that keeps its epoch through this many refusals, and for this long, is not resuming.
-const STALLED_HELLOS: u32 = 4;
-const STALLED_NS: u64 = 2 * Nanos::SECOND;
-/// A searching client sends its hellos at shorter intervals than this.
-const STALLED_GAP_NS: u64 = 1500 * Nanos::MILLISECOND;
-const STALLED_MAX: usize = 1024;
 
 /// What to do with a hello for an open session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,10 +42,6 @@ enum Decision {
     Replaced,
     /// The client must claim the session again, with at least this epoch.
     RaiseTo(u64),
-    /// Refuse an old client with back-pressure. If it is resuming, it comes back with a higher epoch.
-    Stall {
-        may_be_replaced: bool,
-    },
 }
 
 /// The lowest epoch of a client that follows `other`.
@@ -93,34 +72,6 @@ fn decide(
     }
 }
 
-/// As [`decide`], for an old client. `opens` says that the hello names no session.
-fn decide_for_old(
-    sender: Holder,
-    opens: bool,
-    holder: Option<Holder>,
-    channel: Option<Holder>,
-) -> Decision {
-    let Some(holder) = holder else {
-        // A reconnection looks like a takeover, so both are recorded.
-        return match channel {
-            Some(open) if open.epoch > sender.epoch => Decision::Stall { may_be_replaced: false },
-            _ if opens || channel == Some(sender) => Decision::Welcome,
-            _ => Decision::Record,
-        };
-    };
-    let is_old = holder.client & ID_BIT == 0 && holder.client != NOBODY;
-    let distance = if is_old { HOLDER_EPOCHS } else { TAKEOVER_EPOCHS };
-    if sender.epoch >= holder.epoch.saturating_add(distance) {
-        Decision::Record
-    } else if is_old && (sender.epoch > holder.epoch || sender == holder) {
-        Decision::Welcome
-    } else {
-        // A slightly lower epoch is that of a delayed hello of the holder.
-        let may_be_replaced = !is_old || holder.epoch - sender.epoch >= HOLDER_EPOCHS;
-        Decision::Stall { may_be_replaced }
-    }
-}
-
 impl PendingHello {
     /// Only a name lets a client take over a session whose id it does not know.
     pub(super) fn is_named(&self) -> bool {
@@ -138,45 +89,7 @@ impl PendingHello {
 
     /// The hello's client, as a record would name it.
     pub(super) fn sender(&self) -> Holder {
-        let client = match self.from {
-            _ if !self.claimant.is_old() => self.claimant.id,
-            Origin::Address(from) => OLD_CLIENT + u64::from(from.port()),
-            Origin::Gateway(_) => OLD_CLIENT,
-        };
-        Holder { client, epoch: self.epoch }
-    }
-}
-
-/// The old clients that are being refused with back-pressure.
-#[derive(Debug)]
-pub(super) struct Stalled(Box<[StalledClient]>);
-
-#[derive(Clone, Copy, Debug, Default)]
-struct StalledClient {
-    key: u64,
-    first: Nanos,
-    last: Nanos,
-    hellos: u32,
-}
-
-impl Stalled {
-    pub(super) fn new() -> Self {
-        Self(vec![StalledClient::default(); STALLED_MAX].into())
-    }
-
-    /// Counts a hello. Returns whether its client has shown that it only reconnects.
-    fn only_reconnects(&mut self, now: Nanos, session: SessionId, sender: Holder) -> bool {
-        let key = Fingerprint::new(session.0).pair(sender.client, sender.epoch / HOLDER_EPOCHS);
-        let key = key.finish();
-        let known = &mut self.0[key as usize % STALLED_MAX];
-        if known.hellos == 0 || now.since(known.last) > STALLED_GAP_NS {
-            *known = StalledClient { key, first: now, last: now, hellos: 0 };
-        }
-        if known.key != key {
-            return false; // its turn comes when the other client has been told
-        }
-        (known.last, known.hellos) = (now, known.hellos.saturating_add(1));
-        known.hellos >= STALLED_HELLOS && now.since(known.first) >= STALLED_NS
+        Holder { client: self.claimant.id, epoch: self.epoch }
     }
 }
 
@@ -192,34 +105,17 @@ pub(super) enum Admission {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Decides on a hello for `session`, which has no unapplied holder record.
-    /// `has_unapplied` says whether it has unapplied commands.
     pub(super) fn admit_client(
         &mut self,
         now: Now,
         session: SessionId,
         hello: &PendingHello,
-        has_unapplied: bool,
     ) -> Admission {
-        let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
         let (sender, Claimant { standing, .. }) = (hello.sender(), hello.claimant);
-        if !Capability::SessionTakeover.is_enabled_at(self.state.feature_level()) {
-            // Until the term is open, a committed switch to level 5 may be unapplied.
-            let waits = standing != ClaimKind::Unrecorded && !opened;
-            return if waits { Admission::Later } else { Admission::Welcome };
-        }
         let holder = self.state.sessions().holder(session);
         let channel = self.clients.channels.find(session).map(|index| self.channel_client(index));
-        let decision = if hello.claimant.is_old() {
-            decide_for_old(sender, hello.opens, holder, channel)
-        } else {
-            decide(sender, standing, holder, channel)
-        };
         let PendingHello { from, nonce, .. } = *hello;
-        match decision {
-            // Two old clients may be indistinguishable, and only applied commands can be compared.
-            Decision::Welcome if hello.claimant.is_old() && has_unapplied => {
-                return Admission::Later;
-            }
+        match decide(sender, standing, holder, channel) {
             Decision::Welcome => return Admission::Welcome,
             Decision::Replaced if self.planted(Mutant::WelcomeReplaced) => {
                 return Admission::Welcome;
@@ -242,15 +138,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Decision::RaiseTo(epoch) => {
                 self.refuse_claim(now, from, nonce, REFUSE_LOW_EPOCH, 0, epoch);
             }
-            Decision::Stall { may_be_replaced } => {
-                if may_be_replaced && self.clients.stalled.only_reconnects(now.at, session, sender)
-                {
-                    let reason = RefuseReason::UnknownSession as u32;
-                    self.refuse_claim(now, from, nonce, reason, REFUSE_OLD_CLIENT, 0);
-                } else {
-                    self.refuse(now, hello.from, hello.nonce.into(), RefuseReason::BackPressure);
-                }
-            }
         }
         Admission::Handled
     }
@@ -261,13 +148,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let session = SessionId(hello.session.get());
         let holder = self.state.sessions().last_holder(session, hello.nonce.get());
         let sender = Holder { client: claimant.id, epoch: hello.epoch.get() };
-        !claimant.is_old()
-            && holder.is_some()
-            && decide(sender, claimant.standing, holder, None) == Decision::Replaced
+        holder.is_some() && decide(sender, claimant.standing, holder, None) == Decision::Replaced
     }
 
     pub(super) fn channel_client(&self, channel: ChannelIndex) -> Holder {
-        let client = self.clients.ingress[channel.0 as usize].client;
+        let client = self.clients.ingress[channel.0 as usize].claimant.id;
         Holder { client, epoch: self.clients.channels.end(channel).epoch() }
     }
 
@@ -277,12 +162,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         // A client that resumes may resend the commands that follow a rejected one.
         let resets = hello.takes_over || !hello.claimant.is_strict;
         let record = HolderRecord::new(session, hello.sender())
-            .with_order_reset(
-                resets && Capability::StrictOrder.is_enabled_at(self.state.feature_level()),
-            )
-            .with_name(
-                hello.is_named() && Capability::KeptNames.is_enabled_at(self.state.feature_level()),
-            );
+            .with_order_reset(resets)
+            .with_name(hello.is_named());
         if !self.append_for_hello(now, *hello, Kind::GroupSetting, &[record.as_bytes()]) {
             return;
         }
@@ -297,17 +178,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.refuse_open_channel(now, channel, RefuseReason::UnknownSession);
             }
             self.clients.channels.close(channel);
-        }
-    }
-
-    /// Keeps an old client from opening another channel after a mismatch, because its hellos would
-    /// not tell the next leader of that.
-    pub(super) fn shut_out_old_client(&mut self, now: Now, channel: ChannelIndex) {
-        let epoch = self.channel_client(channel).epoch.saturating_add(HOLDER_EPOCHS);
-        let session = self.clients.ingress[channel.0 as usize].session;
-        let record = HolderRecord::new(session, Holder { client: NOBODY, epoch });
-        if self.append_entry(now, Kind::GroupSetting, &[record.as_bytes()]) {
-            self.clients.untracked_end = self.log.tail().position;
         }
     }
 
@@ -326,5 +196,24 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut header = self.header(DatagramKind::Refuse, now);
         header.stamp = stamp.into();
         self.answer_hello(to, &header, body.as_bytes(), &[]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_transport::channel::claimant::ID_BIT;
+
+    #[test]
+    fn stored_holder_without_a_client_id_is_replaced_by_a_claim() {
+        // Logs can name nobody, or a client by its port.
+        for client in [1, (1 << 16) + 4000] {
+            let stored = Some(Holder { client, epoch: 9 });
+            let least = 9 + TAKEOVER_EPOCHS;
+            let claim =
+                |epoch| decide(Holder { client: ID_BIT, epoch }, ClaimKind::Claims, stored, None);
+            assert_eq!(claim(9), Decision::RaiseTo(least));
+            assert_eq!(claim(least), Decision::Record);
+        }
     }
 }

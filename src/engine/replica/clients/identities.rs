@@ -14,7 +14,6 @@ use crate::core::{Core, HelloBytes, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::identities::{ChangeRecord, SessionCredential};
-use quorate_base::frame::levels::{Capability, IDENTITIES_LEVEL};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::link::mail;
 use quorate_base::mutants::Mutant;
@@ -157,20 +156,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// operator's command sends it again.
     pub(crate) fn on_identity_message(&mut self, now: Now) {
         self.take_identity_keys();
-        let has_owned_names = Capability::OwnedNames.is_enabled_at(self.state.feature_level());
         while let Some((record, by)) =
             self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))
         {
-            if self.may_append(now) && self.state.feature_level() >= IDENTITIES_LEVEL {
-                // An older member would ignore a record that holds names, and a revocation must not wait.
-                let record = if has_owned_names { record } else { record.with_held_names(false) };
+            if self.may_append(now) {
                 self.append_entry(now, Kind::GroupSetting, &[record.as_bytes(), by.bytes()]);
             }
         }
         while let Some((change, by)) =
             self.serving.identities.names().and_then(|it| it.next_change())
         {
-            if self.may_append(now) && has_owned_names {
+            if self.may_append(now) {
                 self.append_entry(
                     now,
                     Kind::GroupSetting,

@@ -44,7 +44,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use self::early::EarlyHellos;
 use self::forward::Forwarding;
 use self::gateway::{GATEWAYS_WAITING_MAX, Origin};
-use self::holders::{Admission, Stalled};
+use self::holders::Admission;
 use self::identities::Caller;
 use self::identities::IdentityState;
 use self::invitations::Invitations;
@@ -62,7 +62,7 @@ use super::leader::unapplied;
 use super::settings::CoreSettings;
 use crate::leader::paths::mac_flag;
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::{Capability, RUNS_LEVEL};
+use quorate_base::frame::levels::LOWEST_LED_LEVEL;
 use quorate_base::frame::payload::SessionOpen;
 use quorate_base::limits::{
     CHANNEL_WINDOW_BYTES_MAX, LANE_MESSAGE_BYTES_MAX, PIPELINE_MAX, REPLY_BYTES_MAX,
@@ -99,6 +99,8 @@ const MESSAGES_MAX: usize = 64;
 const CHANNELS_MAX: usize = 64;
 /// The shortest delay of the acknowledgement of a command, so that the reply can carry it, ns.
 const ACKNOWLEDGE_NS: u64 = 300 * Nanos::MICROSECOND;
+/// A client sends runs and deadlines only to a leader whose datagrams have these flags.
+const FEATURE_FLAGS: u8 = FLAG_RUNS | FLAG_DEADLINES;
 /// How often sessions are checked for expiry, ns.
 const EXPIRY_INTERVAL_NS: u64 = Nanos::MILLISECOND;
 /// Longest name of a client, bytes.
@@ -140,7 +142,6 @@ pub(super) struct Clients {
     /// Hellos that wait for their session-open entry or holder record to be applied.
     hellos: VecDeque<PendingHello>,
     pub(super) quotas: SessionQuotas,
-    stalled: Stalled,
     /// Queries that wait for a majority to confirm that this node still leads.
     queries: VecDeque<PendingQuery>,
     /// Sessions with replies that did not fit in the send buffer.
@@ -157,8 +158,6 @@ pub(super) struct Clients {
     pub(super) pack_runs: bool,
     reply_run: ReplyRun,
     expiry_at: Nanos,
-    /// The channels from this one on may have strict clients that were welcomed below feature level 6.
-    unrecorded_from: Option<ChannelIndex>,
     /// The channel that was last checked for replies to release.
     release_cursor: usize,
     /// Below this position the log may hold commands that no channel accounts for: those of earlier
@@ -173,8 +172,6 @@ pub(super) struct Ingress {
     pub(super) session: SessionId,
     /// What the channel's hello said about its client.
     pub(super) claimant: Claimant,
-    /// The id under which a holder record would name that client.
-    client: u64,
     /// See [`HelloBytes::key_id`].
     key_id: u8,
     /// Set while the channel's commands must be compared with applied ones.
@@ -255,7 +252,6 @@ impl Clients {
             invitations: Invitations::new(settings.seed),
             hellos: VecDeque::with_capacity(HELLOS_MAX),
             quotas: SessionQuotas::default(),
-            stalled: Stalled::new(),
             queries: VecDeque::with_capacity(settings.lanes_max),
             owing: SessionQueue::new(settings.lanes_max),
             unanswered: None,
@@ -265,7 +261,6 @@ impl Clients {
             pack_runs: true,
             reply_run: ReplyRun::new(),
             expiry_at: Nanos(0),
-            unrecorded_from: None,
             release_cursor: 0,
             untracked_end: Position(0),
         }
@@ -358,12 +353,10 @@ impl Clients {
             self.channels.set_mac_flag(channel, hello.mac_flag);
             // Drop the queries of this slot's previous channel. Its client will send them again.
             self.queries.retain(|query| query.channel != channel);
-            let (claimant, client) = (hello.claimant, hello.sender().client);
             let key_id = hello.key_id;
             self.ingress[channel.0 as usize] = Ingress {
                 session,
-                claimant,
-                client,
+                claimant: hello.claimant,
                 key_id,
                 comparison,
                 appended,
@@ -411,10 +404,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         };
         let Some(caller) = self.authenticate(now, from, hello, &body, name) else { return };
-        let mut session = SessionId(body.session.get());
-        if Capability::SessionTakeover.is_enabled_at(self.state.feature_level()) {
-            session.0 &= !SESSION_FENCED_ONLY;
-        }
+        let session = SessionId(body.session.get() & !SESSION_FENCED_ONLY);
         let pending = PendingHello {
             nonce: body.nonce.get(),
             epoch: body.epoch.get(),
@@ -426,7 +416,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             opens: session.0 == 0,
             takes_over: body.session.get() & SESSION_FENCED_ONLY != 0,
         };
-        let known = self.state.sessions().info(session);
+        // An older log's sessions get today's rules only with the first entry of the term.
+        let has_level = self.state.feature_level() >= LOWEST_LED_LEVEL;
+        let known = self.state.sessions().info(session).filter(|_| has_level);
         if known.is_some_and(|info| info.nonce == pending.nonce) {
             // Resume even before the term is open, so that the commands share the term start's sync.
             if !self.welcome(now, session, pending) && !opened {
@@ -466,7 +458,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Some(why) =
             self.state.name_refusal(pending.nonce, caller.credential(), pending.is_named())
         {
-            // Clients of every release fail at once for this reason.
             let detail = if why == NameRefusal::Suspended { REFUSE_NAMES_SUSPENDED } else { 0 };
             return self.refuse_claim(now, from, pending.nonce, REFUSE_BAD_CREDENTIAL, detail, 0);
         }
@@ -482,7 +473,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Some(detail) =
             quotas::refusal(quotas, &caller, &self.state, hellos, self.settings.mutants)
         {
-            // Clients of every release understand this reason, and older ones ignore the detail.
             let reason = RefuseReason::SessionsFull;
             self.counters.refused(reason);
             return self.refuse_claim(now, from, pending.nonce, reason as u32, detail, 0);
@@ -522,10 +512,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Explains why a repeated hello still waits. A gateway knows from its own channel that there is a leader.
     fn report_overload(&mut self, now: Now, hello: &PendingHello) {
-        if self.is_overloaded()
-            && matches!(hello.from, Origin::Address(_))
-            && Capability::OverloadNotice.is_enabled_at(self.state.feature_level())
-        {
+        if self.is_overloaded() && matches!(hello.from, Origin::Address(_)) {
             self.refuse_claim(now, hello.from, hello.nonce, REFUSE_OVERLOADED, 0, 0);
         }
     }
@@ -572,11 +559,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             return true;
         }
-        let mut mismatched = hello.claimant.mismatched;
         let appended = if let Some(old) = self.clients.channels.find(session) {
             let ingress = &self.clients.ingress[old.0 as usize];
-            mismatched |=
-                ingress.comparison.is_some_and(|it| it.mismatched) && hello.claimant.is_old();
             (!ingress.closing).then_some(ingress.appended.max(last))
         } else {
             let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
@@ -589,7 +573,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             unapplied::last_command(frames, session, last)
         };
         let Some(mut appended) = appended else { return false };
-        match self.admit_client(now, session, &hello, appended > last) {
+        match self.admit_client(now, session, &hello) {
             Admission::Welcome => {}
             Admission::Handled => return true,
             Admission::Later => return false,
@@ -603,8 +587,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.refuse_for_lack_of_room(now, &hello, true);
             return true;
         }
-        let comparison = Comparison::new(last, mismatched)
-            .filter(|_| Capability::ResendCheck.is_enabled_at(self.state.feature_level()));
+        let comparison = Comparison::new(last, hello.claimant.mismatched);
         if matches!(hello.from, Origin::Gateway(_)) && self.planted(Mutant::ForgetCarriedCommands) {
             appended = last;
         }
@@ -626,7 +609,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         header.position = U64::new(self.settings.leader_timeout_ns);
         header.stamp = U64::new(WELCOME_HAS_TIMEOUT | timeout);
         // A repeated hello learns what its channel has agreed on.
-        header.flags = self.level_flag() | self.clients.channels.end(channel).mac_flag();
+        header.flags = FEATURE_FLAGS | self.clients.channels.end(channel).mac_flag();
         if self.state.sessions().holder(session).is_some() {
             header.flags |= FLAG_FENCED;
         }
@@ -635,16 +618,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
         self.answer_hello(hello.from, &header, body.as_bytes(), proof);
         true
-    }
-
-    /// The datagram flags that announce the feature level to clients.
-    #[inline]
-    pub(super) fn level_flag(&self) -> u8 {
-        match self.state.feature_level() {
-            level if Capability::Deadlines.is_enabled_at(level) => FLAG_RUNS | FLAG_DEADLINES,
-            RUNS_LEVEL.. => FLAG_RUNS,
-            _ => 0,
-        }
     }
 
     /// The most commands that a session may have in flight.
@@ -663,11 +636,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let reserved = U32::new(match reason {
             RefuseReason::NoQuorum if self.is_superseded() => REFUSE_SUPERSEDED,
             RefuseReason::NoQuorum => absent as u32,
-            RefuseReason::UnknownSession
-                if Capability::SessionTakeover.is_enabled_at(self.state.feature_level()) =>
-            {
-                REFUSE_AT_LEVEL_5
-            }
+            RefuseReason::UnknownSession => REFUSE_AT_LEVEL_5,
             _ => 0,
         });
         let body = RefuseBody { nonce, reason: U32::new(reason as u32), reserved };
@@ -796,7 +765,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Some(channel) = self.clients.channels.take_silent_blocker(now.at, unanswered) {
             self.disconnect(now, channel);
         }
-        self.record_earlier_orders(now);
         if self.state.sessions().is_short_of_reply_space() {
             self.release_replies(now);
         }

@@ -15,7 +15,6 @@ use zerocopy::IntoBytes;
 
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
@@ -30,9 +29,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Looks at the next few channels, and releases the replies that their clients have received.
     #[cold]
     pub(super) fn release_replies(&mut self, now: Now) {
-        // Below level 5, a resumed client can acknowledge a reply and still need it later.
         let accepts = matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
-        if !accepts || !Capability::ReleasedReplies.is_enabled_at(self.state.feature_level()) {
+        if !accepts {
             return;
         }
         let count = self.clients.ingress.len();

@@ -4,7 +4,6 @@ use core::hint::black_box;
 
 use super::{CHANNELS_MAX, Clients};
 use crate::core::{Core, Now};
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::run::mixed;
 use quorate_base::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use quorate_base::types::{ClientSequence, Sequence, SessionId};
@@ -31,10 +30,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     fn transmit_due_channels(&mut self, now: Now) -> usize {
         let mut template = self.header(DatagramKind::Data, now);
-        template.flags = self.level_flag();
-        if Capability::LargeDatagrams.is_enabled_at(self.state.feature_level()) {
-            template.flags |= FLAG_PROBES;
-        }
+        template.flags = super::FEATURE_FLAGS | FLAG_PROBES;
         let lent = Lent::one(self.state.sessions().reply_ring());
         let Self { clients, network, stages, shared, .. } = self;
         let sent = |channel: &ChannelEnd| stages.sent(channel, shared);

@@ -10,7 +10,6 @@
 
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::Capability;
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{ClientSequence, Sequence};
@@ -79,11 +78,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 break;
             };
             if let Some(rejection) = rejection {
-                let is_first = !core::mem::replace(&mut comparison.mismatched, true);
+                comparison.mismatched = true;
                 self.clients.ingress[channel.0 as usize].comparison = Some(comparison);
-                if is_first && self.clients.ingress[channel.0 as usize].claimant.is_old() {
-                    self.shut_out_old_client(now, channel);
-                }
                 if !self.reject_in_order(channel, number, rejection) {
                     // The request stays. The client's next datagram makes the channel ready again.
                     return true;
@@ -152,9 +148,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[cold]
     pub(crate) fn take_recall(&mut self, now: Now, channel: ChannelIndex) -> bool {
         let ingress = &mut self.clients.ingress[channel.0 as usize];
-        if !Capability::SessionTakeover.is_enabled_at(self.state.feature_level())
-            || ingress.answered.is_some()
-        {
+        if ingress.answered.is_some() {
             return self.close_session(now, channel, CloseReason::Protocol);
         }
         if let Some(info) = self.state.sessions().info(ingress.session) {

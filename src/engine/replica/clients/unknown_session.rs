@@ -2,7 +2,6 @@
 
 use super::gateway::Origin;
 use crate::core::{Core, Now};
-use quorate_base::frame::levels::Capability;
 use quorate_base::types::SessionId;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -20,14 +19,9 @@ pub(super) fn refuse<N: Network, M: SegmentMemory, S: Service>(
     (session, nonce): (SessionId, u64),
     claimant: Claimant,
 ) {
-    let has_takeovers = Capability::SessionTakeover.is_enabled_at(core.state.feature_level());
-    let flags = [
-        (has_takeovers, REFUSE_AT_LEVEL_5),
-        (core.state.keeps_name_of(session, nonce), REFUSE_NAME_KEPT),
-        // All sessions of a name have one nonce, so a late refusal could otherwise end the next one.
-        (has_takeovers && !claimant.is_old(), REFUSE_NAMES_CLIENT),
-    ];
-    let detail = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
+    let name_kept = if core.state.keeps_name_of(session, nonce) { REFUSE_NAME_KEPT } else { 0 };
+    // All sessions of a name have one nonce, so a late refusal that named no client could end the next one.
+    let detail = REFUSE_AT_LEVEL_5 | REFUSE_NAMES_CLIENT | name_kept;
     core.counters.refused(RefuseReason::UnknownSession);
     core.refuse_claim(now, to, nonce, RefuseReason::UnknownSession as u32, detail, claimant.id);
 }

@@ -1,13 +1,11 @@
-//! The leader's part in raising the cluster feature level, and when it may pack runs.
+//! The leader's part in raising the cluster feature level.
 
-use core::sync::atomic::Ordering::Relaxed;
-
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::IntoBytes;
 
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::Capability;
-use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
+use quorate_base::frame::levels::LOWEST_LED_LEVEL;
+use quorate_base::frame::output::LevelRecord;
 use quorate_base::types::Leadership;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -21,26 +19,21 @@ pub(crate) struct Levels {
     appended: Option<(Leadership, u64)>,
 }
 
-/// Whether the payload of a cluster setting is a switch of the feature level.
-pub(crate) fn raises_level(payload: &[u8]) -> bool {
-    LevelRecord::ref_from_prefix(payload)
-        .is_ok_and(|(record, _)| record.setting.key.get() == SETTING_FEATURE_LEVEL)
+impl Levels {
+    /// The level to record in the first entry of a term, or 0 for no change. `applied` may be below
+    /// the level of the whole log, but an entry never lowers that.
+    pub(crate) fn of_term(&self, is_log_empty: bool, applied: u64) -> u16 {
+        if is_log_empty {
+            self.founding.max(LOWEST_LED_LEVEL) as u16
+        } else if applied < LOWEST_LED_LEVEL {
+            LOWEST_LED_LEVEL as u16
+        } else {
+            0
+        }
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Whether this node, as leader, packs commands into runs.
-    ///
-    /// Readers and edges from before level 4 cannot read runs. So a cluster that began below that
-    /// level waits until its upgrade is finalized, unless its log has a run already.
-    #[inline]
-    pub(crate) fn packs(&self) -> bool {
-        let has_stored_run = || {
-            Capability::Runs.is_enabled_at(self.state.feature_level())
-                && self.shared.words().run_found.load(Relaxed) != 0
-        };
-        self.clients.pack_runs && (self.state.allows_runs() || has_stored_run())
-    }
-
     /// Appends the entry that raises the level. Without room or a quorum nothing happens, and control
     /// asks again.
     pub(crate) fn raise_level(&mut self, level: u64, now: Now) {

@@ -5,7 +5,6 @@ use crossbeam_channel::{Receiver, Sender};
 
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::Capability;
 use quorate_base::link::mail;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_journal::SegmentMemory;
@@ -52,7 +51,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             let is_ready = matches!(&self.work, Work::Leader(leading)
                 if leading.opened && !leading.pauses() && leading.accepts(now.at));
-            if is_ready && Capability::FixTerms.is_enabled_at(self.state.feature_level()) {
+            if is_ready {
                 self.append_entry(now, Kind::GroupSetting, &[&operation.payload()]);
             }
         }

@@ -61,7 +61,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             _ => false,
         };
         let is_higher = self.state.capacity(id).is_some_and(|capacity| value > capacity.limit);
-        if ready && is_higher && self.state.feature_level() >= id.level() {
+        if ready && is_higher {
             self.append_entry(now, Kind::GroupSetting, &[id.entry(value).as_bytes(), by.bytes()]);
         }
     }
@@ -87,11 +87,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         self.cluster.limits.usage_due = now.at.plus(USAGE_INTERVAL_NS);
-        self.state.sessions_mut().measure();
-        for id in LimitId::all() {
-            if let Some(used) = self.state.capacity(id).and_then(|capacity| capacity.used) {
-                self.cluster.limits.usage.set(id, used);
-            }
+        measure_usage(self);
+    }
+}
+
+/// Publishes how much of each limit is in use.
+pub(crate) fn measure_usage(core: &mut Core<impl Network, impl SegmentMemory, impl Service>) {
+    core.state.sessions_mut().measure();
+    for id in LimitId::all() {
+        if let Some(used) = core.state.capacity(id).and_then(|capacity| capacity.used) {
+            core.cluster.limits.usage.set(id, used);
         }
     }
 }

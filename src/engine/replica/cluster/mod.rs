@@ -5,10 +5,9 @@ pub mod designated_primary;
 pub(crate) mod feature_level;
 pub mod fix_sessions;
 pub mod history;
-mod limits;
+pub(crate) mod limits;
 mod locations;
 pub mod members;
-mod old_clients;
 mod schema;
 pub mod settings;
 
@@ -18,7 +17,6 @@ use self::history::HistoryReader;
 use self::limits::RaisedLimits;
 use self::locations::Placed;
 use self::members::Listed;
-use self::old_clients::OldClients;
 use self::schema::SchemaProgress;
 use self::settings::{Values, in_force};
 use super::settings::CoreSettings;
@@ -39,7 +37,6 @@ pub(super) struct ClusterConfig {
     schema: SchemaProgress,
     pub(super) levels: Levels,
     limits: RaisedLimits,
-    old_clients: OldClients,
     fix: FixSessions,
     pub(super) history: Box<HistoryReader>,
 }
@@ -59,7 +56,6 @@ impl ClusterConfig {
             schema: SchemaProgress::default(),
             levels: Levels::default(),
             limits: RaisedLimits::new(settings, state),
-            old_clients: OldClients::default(),
             fix: FixSessions::default(),
             history: Box::default(),
         }

@@ -12,7 +12,6 @@ use zerocopy::IntoBytes;
 
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::SCHEMA_LEVEL;
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::types::Leadership;
 use quorate_journal::SegmentMemory;
@@ -54,7 +53,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(json) = self.state.schema_to_record() else { return };
         let Work::Leader(leading) = &self.work else { return };
         let ready = leading.opened && !leading.pauses() && leading.accepts(now.at);
-        if !ready || self.state.feature_level() < SCHEMA_LEVEL {
+        if !ready {
             return;
         }
         if self.cluster.schema.leadership != self.fence {

@@ -20,9 +20,6 @@ use quorate_base::types::{Chain, Leadership, Position, Received};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::{HotLog, Verification};
 
-#[doc(hidden)]
-pub use self::LogTransfer as TakeOver;
-
 /// A log transfer in progress, on the receiving node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LogTransfer {

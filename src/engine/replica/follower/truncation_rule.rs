@@ -16,9 +16,6 @@
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Commit, Generation, Position};
 
-#[doc(hidden)]
-pub use self::{LogComparison as Meeting, PossiblyCommitted as Answerable};
-
 /// How much of its log a node may have reported to clients as committed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct PossiblyCommitted {

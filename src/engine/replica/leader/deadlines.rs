@@ -11,18 +11,16 @@
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U32;
 
-use super::requests::NotAppended;
 use crate::clients::Ingress;
-use crate::core::{Core, Now, Work};
+use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::expiry::ExpiryHead;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{ClientSequence, Sequence};
 use quorate_journal::SegmentMemory;
-use quorate_machine::service::{CloseReason, Rejection, Service};
+use quorate_machine::service::{Rejection, Service};
 use quorate_transport::channel::deadline::Deadline;
 use quorate_transport::channel::message::{AnswerHeader, AnswerKind, RequestHeader};
 use quorate_transport::channel::table::ChannelIndex;
@@ -79,14 +77,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         next: &RequestHeader,
         room: u16,
     ) -> Option<usize> {
-        if !Capability::Deadlines.is_enabled_at(self.state.feature_level()) {
-            if matches!(&self.work, Work::Leader(leading) if leading.opened) {
-                return self.close_session(now, channel, CloseReason::Protocol).then_some(1);
-            }
-            // A new leader may have yet to apply the switch that its predecessor has announced.
-            let why = NotAppended::Refused(AnswerKind::BackPressure);
-            return self.drop_request(now, channel, next, why);
-        }
         let request = self.front_request(channel)?;
         let mut possible = [[0; 2]; RUN_COMMANDS_MAX];
         let total = self.digest_request(channel, &request, &mut possible)?;

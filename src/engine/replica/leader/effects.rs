@@ -13,7 +13,6 @@ use zerocopy::little_endian::U64;
 use super::held_calls::Deciding;
 use crate::core::{Core, Deadlines, Now, Work};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::{EventCursor, TimerFired};
 use quorate_base::limits::CALLS_MAX;
 use quorate_base::link::outlet::Receipt;
@@ -222,7 +221,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if effects.outbox.waiting() == 0 {
             return 0;
         }
-        outlet.set_takes_results(Capability::Calls.is_enabled_at(self.state.feature_level()));
         let current = outlet.round();
         if round.replace(current) != Some(current) {
             *delivered = outlet.taken().min(effects.outbox.last());
@@ -272,7 +270,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let mut count = 0;
         while self.as_leader.outgoing.results.len() < CALLS_MAX
-            && Capability::Calls.is_enabled_at(self.state.feature_level())
             && let Some(result) = self.outlet().and_then(EventSender::next_result)
         {
             let number = result.number();

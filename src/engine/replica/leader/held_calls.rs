@@ -8,7 +8,6 @@ use zerocopy::IntoBytes;
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::held_calls::Decision;
-use quorate_base::frame::levels::Capability;
 use quorate_base::link::ServiceEvent;
 use quorate_base::link::calls::{CallAction, CallReport, CallRequest, PAGE};
 use quorate_base::types::{Nanos, Position};
@@ -44,9 +43,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let request = self.outlet().and_then(|outlet| outlet.operator().next_request());
         let Some(CallRequest { ticket, action }) = request else { return 0 };
         let mut deciding = Deciding { ticket, end: Position(0), changed: 0, answer: None };
-        let level = self.state.feature_level();
         let is_appended = match action {
-            CallAction::Decide(mut decision, by) if Capability::HeldCalls.is_enabled_at(level) => {
+            CallAction::Decide(mut decision, by) => {
                 // The operator cannot have seen the calls that these timers will make.
                 if decision == Decision::EndHold && self.has_overdue_timer(now) {
                     let last = self.state.effects().outbox.last();
@@ -61,8 +59,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 )
             }
             CallAction::Answer { number, length, command }
-                if Capability::Calls.is_enabled_at(level)
-                    && self.state.effects().outbox.event(number).is_some() =>
+                if self.state.effects().outbox.event(number).is_some() =>
             {
                 let rejected = self.state.effects().outbox.rejected_results();
                 deciding.changed = 1;
@@ -73,7 +70,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.report_calls(deciding, after);
                 false
             }
-            CallAction::Decide(..) | CallAction::Answer { .. } => {
+            CallAction::Answer { .. } => {
                 self.report_calls(deciding, u64::MAX);
                 false
             }

@@ -8,7 +8,6 @@
 
 use crate::clients::{Clients, Ingress};
 use crate::core::{Core, Now, Work};
-use quorate_base::frame::levels::MIXED_RUNS_LEVEL;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::frame::run::mixed::Mixer;
 use quorate_base::types::{ClientSequence, Timestamp};
@@ -76,7 +75,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(crate) fn mixing_allowance(&self, now: Now) -> Option<Allowance> {
         let commands = self.open_event_room().min(self.room_without_turn());
         let may_begin = self.clients.pack_runs
-            && self.state.feature_level() >= MIXED_RUNS_LEVEL
             && commands > 0
             && self.work.cycle_room(self.log.tail().position) > 0
             && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));

@@ -300,7 +300,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             base: U64::new(self.log.tail().position.0),
             service_version: U32::new(self.state.version_for_term(first)),
             leader: U16::new(self.settings.identity.node.0),
-            reserved: U16::new(if first { self.cluster.levels.founding as u16 } else { 0 }),
+            reserved: U16::new(self.cluster.levels.of_term(first, self.state.feature_level())),
         };
         let setting = GroupControl::Durability.entry(self.settings.durability.value());
         if !self.log.room_for(size_of::<TermStart>() + size_of::<GroupSetting>() + 128) {

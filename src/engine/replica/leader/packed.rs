@@ -61,7 +61,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let next = RequestHeader { length, client_sequence: start.into(), ..*request };
         let appended = self.admit(now, channel, &next).and_then(|room| {
             start = if self.planted(Mutant::RepeatRunPrefix) { first } else { start };
-            if self.packs() {
+            if self.clients.pack_runs {
                 self.append_packed(now, channel, request, start, room)
             } else {
                 self.append_singly(now, channel, request, start, room)

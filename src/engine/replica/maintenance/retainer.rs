@@ -20,7 +20,6 @@ use std::io;
 use zerocopy::FromBytes;
 
 use quorate_base::frame::FrameHeader;
-use quorate_base::frame::levels::RECYCLING_LEVEL;
 use quorate_base::limits::FRAME_HEADER_BYTES;
 use quorate_base::link::Shared;
 use quorate_base::mutants::{Mutant, Mutants};
@@ -257,10 +256,8 @@ impl<D: Disk> Retainer<D> {
             let covers = |snapshot: &Position| *snapshot >= base.plus(segment_bytes);
             assert!(kept.len() >= 2 && kept.iter().all(covers), "two snapshots cover the segment");
         }
-        // Older releases know neither spares nor end markers. Expired entries must not linger.
-        let level = self.shared.words().feature_level.load(Ordering::Relaxed);
-        let purged =
-            self.purge(base, level >= RECYCLING_LEVEL && !retention.is_expired(&segment), pace)?;
+        // Expired entries must not linger.
+        let purged = self.purge(base, !retention.is_expired(&segment), pace)?;
         if purged {
             self.released = released;
         }

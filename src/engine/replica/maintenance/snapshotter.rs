@@ -31,7 +31,6 @@ use self::first_state::{FirstState, Pace};
 use self::output_rebuild::Rebuilds;
 use super::progress::{Counted, Progress, Restore};
 use super::replay::{Place, ReplayLog, Watch};
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::link::Shared;
 use quorate_base::mutants::Mutants;
@@ -542,14 +541,12 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         self.has_old = true;
         let positions = snapshots(&self.disk)?;
         let old = positions.len().saturating_sub(self.settings.kept);
-        let level = self.shared.words().feature_level.load(Ordering::Relaxed);
-        let keeps = self.keeps_history && Capability::SnapshotHistory.is_enabled_at(level);
         for pair in positions.windows(2).take(old) {
             if !self.output.require(pair[1]) {
                 return Ok(());
             }
             // A full disk may have no room for the folder.
-            if !keeps || history::add(&self.disk, pair[0]).is_err() {
+            if !self.keeps_history || history::add(&self.disk, pair[0]).is_err() {
                 self.disk.remove(&snapshot_name(pair[0]))?;
             }
         }

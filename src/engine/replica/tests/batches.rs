@@ -5,7 +5,7 @@ use core::cell::Cell;
 use super::runs::{LOSSY, client_settings, collect, command, connect, runs_in_log, world};
 use super::{Faults, World};
 use crate::apply::current_entry;
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::Nanos;
 
 thread_local! {
@@ -36,7 +36,7 @@ fn applied(world: &World) -> u64 {
 #[test]
 fn first_reply_does_not_wait_for_the_slow_commands_after_it() {
     for packs in [true, false] {
-        let mut world = world(LEVEL_5, Faults::default());
+        let mut world = world(NEWEST_LEVEL, Faults::default());
         world.nodes[0].core.set_pack_runs(packs);
         let mut client = connect(&mut world, client_settings());
         world.nodes[0].core.time_batches(ticking::<{ Nanos::MILLISECOND }>, false);
@@ -53,7 +53,7 @@ fn first_reply_does_not_wait_for_the_slow_commands_after_it() {
 
 #[test]
 fn nodes_whose_batches_end_at_different_entries_agree_and_answer_in_order() {
-    let mut world = world(LEVEL_5, LOSSY);
+    let mut world = world(NEWEST_LEVEL, LOSSY);
     world.nodes[0].core.time_batches(ticking::<9_000>, false);
     world.nodes[1].core.time_batches(ticking::<70_000>, true);
     let mut client = connect(&mut world, client_settings());
@@ -65,7 +65,7 @@ fn nodes_whose_batches_end_at_different_entries_agree_and_answer_in_order() {
 
 #[test]
 fn quick_commands_share_a_few_readings_of_the_clock() {
-    let mut world = world(LEVEL_5, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
     world.nodes[0].core.time_batches(ticking::<1>, false);
     (1..=200).for_each(|number| _ = client.send(&command(number)).unwrap());
@@ -76,7 +76,7 @@ fn quick_commands_share_a_few_readings_of_the_clock() {
 #[test]
 fn slowest_step_has_the_slow_entry() {
     for each_entry in [false, true] {
-        let mut world = world(LEVEL_5, Faults::default());
+        let mut world = world(NEWEST_LEVEL, Faults::default());
         let mut client = connect(&mut world, client_settings());
         let slow = applied(&world) + 5;
         SLOW.set(slow);

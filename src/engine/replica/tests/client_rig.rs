@@ -1,7 +1,5 @@
 //! Runs a cluster with several clients, each with one session.
 
-use zerocopy::FromBytes;
-
 use super::clients::network;
 use super::runs::{client_settings, world};
 use super::{Faults, TestNetwork, World, address};
@@ -10,7 +8,6 @@ use quorate_client::{
     Answer, Client, ClientSettings, ClientState, CloseCause, CommandRange, Gateway, Obstacle,
     Outcome, SessionEvent, SessionKey, SessionOptions, SessionTicket, Takeover,
 };
-use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, RefuseBody};
 
 impl World {
     /// Runs the nodes `steps` times, and lets `microseconds` pass before each.
@@ -34,8 +31,6 @@ pub(super) const LOST: ClientState = ClientState::Closed(CloseCause::SessionLost
 pub(super) enum Route {
     Own,
     Gateway,
-    /// On its own channel, and with the hellos of release 0.1.2.
-    Old,
 }
 
 #[derive(Clone, Copy)]
@@ -47,7 +42,6 @@ pub(super) enum Start {
 
 pub(super) struct User {
     pub(super) library: Library,
-    is_old: bool,
     pub(super) paused: bool,
     pub(super) outcomes: Vec<Outcome>,
     pub(super) replaced: bool,
@@ -60,7 +54,6 @@ impl User {
     pub(super) fn new(library: Library) -> Self {
         Self {
             library,
-            is_old: false,
             paused: false,
             outcomes: Vec::new(),
             replaced: false,
@@ -124,13 +117,6 @@ impl User {
         .unwrap()
     }
 
-    pub(super) fn is_fenced(&self) -> bool {
-        match &self.library {
-            Library::Own(client) => client.is_fenced(),
-            Library::Gateway(gateway, key) => gateway.is_fenced(*key),
-        }
-    }
-
     pub(super) fn takeover(&self) -> &Takeover {
         match &self.library {
             Library::Own(client) => client.takeover(),
@@ -174,7 +160,7 @@ impl Rig {
             };
             Library::Own(Box::new(client.unwrap()))
         };
-        self.users.push(User { is_old: route == Route::Old, ..User::new(library) });
+        self.users.push(User::new(library));
         user
     }
 
@@ -187,14 +173,8 @@ impl Rig {
 
     pub(super) fn step(&mut self) {
         self.world.run_paced(1, 500);
-        for (number, user) in (1000..).zip(&mut self.users).filter(|(_, user)| !user.paused) {
-            if user.is_old {
-                erase_level_5(&self.world, number);
-            }
+        for user in self.users.iter_mut().filter(|user| !user.paused) {
             user.poll(self.world.now);
-            if user.is_old {
-                erase_level_5(&self.world, number);
-            }
         }
     }
 
@@ -238,20 +218,5 @@ impl Rig {
     /// The number of commands that the service has applied.
     pub(super) fn applied(&self) -> u64 {
         self.world.nodes[usize::from(self.leader())].core.state.service().seen().count
-    }
-}
-
-/// Clears the fields that a client of release 0.1.2 neither sends nor reads.
-fn erase_level_5(world: &World, client: u16) {
-    for (_, _, from, to, bytes) in &mut world.wire.borrow_mut().flying {
-        let (header, body) = DatagramHeader::mut_from_prefix(bytes).unwrap();
-        if *from == address(client) && header.kind == DatagramKind::Hello as u8 {
-            header.position = 0.into();
-            header.commit = 0.into();
-        }
-        let is_refusal = header.kind == DatagramKind::Refuse as u8 && header.flags & FLAG_LANE == 0;
-        if *to == address(client) && is_refusal {
-            RefuseBody::mut_from_prefix(body).unwrap().0.reserved = 0.into();
-        }
     }
 }

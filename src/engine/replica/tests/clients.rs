@@ -13,6 +13,7 @@ use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::types::{ClientSequence, Leadership, Nanos, NodeId, SessionId, Timestamp};
 use quorate_client::{Client, ClientSettings, ClientState, CloseCause, Refusal};
 use quorate_machine::service::CloseReason;
+use quorate_transport::channel::claimant::ID_BIT;
 use quorate_transport::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
 use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, WelcomeBody, parse,
@@ -216,7 +217,8 @@ impl Raw {
     fn send(&mut self, kind: DatagramKind, flags: u8, prefix: &[u8], body: &[u8]) {
         let mut header = DatagramHeader::new(kind, GROUP, None, Leadership::default());
         header.flags = flags;
-        header.position = self.sent_bytes.into();
+        // A hello has its client's id there.
+        header.position = if kind == DatagramKind::Hello { ID_BIT } else { self.sent_bytes }.into();
         self.network.send(Destination::Address(address(self.node)), &header, prefix, body);
     }
     fn command(&mut self, number: u64, payload: &[u8]) {
@@ -583,4 +585,25 @@ fn no_command_is_appended_after_its_sessions_close() {
     stall(&mut world, false);
     assert!(world.run(5000, |world| world.nodes[0].core.state.sessions().count() == 0));
     assert_eq!(logged(&world), [1]);
+}
+
+#[test]
+fn hello_without_a_client_id_opens_no_session() {
+    let mut world =
+        super::runs::world(quorate_base::frame::levels::NEWEST_LEVEL, Faults::default());
+    let mut client = network(&world);
+    let hello = HelloBody {
+        nonce: 5.into(),
+        session: 0.into(),
+        epoch: 1.into(),
+        timeout: Nanos::SECOND.into(),
+    };
+    for (id, sessions) in [(0, 0), (ID_BIT, 1)] {
+        let mut header =
+            DatagramHeader::new(DatagramKind::Hello, GROUP, None, Leadership::default());
+        header.position = id.into();
+        client.send(Destination::Address(address(0)), &header, &[], hello.as_bytes());
+        world.run(1000, |_| false);
+        assert_eq!(world.nodes[0].core.state.sessions().count(), sessions);
+    }
 }

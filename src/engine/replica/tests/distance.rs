@@ -4,7 +4,7 @@ use super::clients::network;
 use super::local_reads::reader;
 use super::runs::{client_settings, world};
 use super::{Faults, STEP_NS, TestNetwork, World, address};
-use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::Nanos;
 use quorate_client::{
     Client, ClientState, CloseCause, Gateway, Outcome, ReadConsistency, ReadOutcome, SessionEvent,
@@ -18,7 +18,7 @@ const CLIENT: u16 = 1000;
 
 /// A running cluster with keys, and a client at this distance from every node.
 fn cluster(round_trip_ns: u64, faults: Faults) -> World {
-    let mut world = world(LEVEL_4, faults);
+    let mut world = world(NEWEST_LEVEL, faults);
     world.run(2000, |_| false);
     world.wire.borrow_mut().keyed = true;
     move_away(&world, &[0, 1, 2], round_trip_ns);

@@ -9,6 +9,7 @@ use crate::clients::forward::ROUTES_MAX;
 use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
 use quorate_base::types::{Leadership, Nanos, NodeId};
 use quorate_client::{Client, ClientSettings, ClientState, Outcome, Request};
+use quorate_transport::channel::claimant::ID_BIT;
 use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, HelloBody, parse,
 };
@@ -233,6 +234,7 @@ fn hello(
 ) -> Option<DatagramKind> {
     let mut header = DatagramHeader::new(DatagramKind::Hello, GROUP, None, Leadership::default());
     header.flags = flags;
+    header.position = ID_BIT.into();
     let hello = HelloBody {
         nonce: nonce.into(),
         session: 0.into(),

@@ -3,8 +3,6 @@
 use super::clients::network;
 use super::runs::client_settings;
 use super::{Faults, TestNetwork, World, address, settings};
-use quorate_base::frame::levels::LEVEL_7;
-use quorate_base::link::ControlToCore;
 use quorate_base::types::Nanos;
 use quorate_client::{Client, ClientSettings, ClientState, Outcome};
 
@@ -26,7 +24,6 @@ impl Rig {
         node.command_bytes_max = LARGE;
         node.session_timeout_ns = (60 * Nanos::SECOND, 60 * Nanos::SECOND);
         let mut world = World::of(vec![node], Faults::default(), 1);
-        world.nodes[0].order(ControlToCore::FoundingLevel(LEVEL_7));
         world.lead(1);
         let mut clients = [1000, 1001].map(|number| {
             let network = TestNetwork { own: address(number), ..network(&world) };

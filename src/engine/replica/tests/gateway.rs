@@ -10,8 +10,7 @@ use crate::clients::identities::IdentityLink;
 use crate::clients::key_census::KeyCensus;
 use crate::core::Core;
 use quorate_base::frame::FrameHeader;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
-use quorate_base::link::ControlToCore;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::{Nanos, Position};
 use quorate_client::{ClientState, CloseCause, Refusal, SessionKey, SessionOptions};
 
@@ -52,9 +51,9 @@ impl Rig {
 }
 
 #[test]
-fn sessions_share_frames_only_at_level_5_and_with_packing() {
-    for (level, packs) in [(LEVEL_4, true), (LEVEL_5, false), (LEVEL_5, true)] {
-        let mut rig = Rig::new(world(level, Faults::default()));
+fn sessions_share_frames_only_with_packing() {
+    for packs in [false, true] {
+        let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
         rig.world.nodes[0].core.set_pack_runs(packs);
         let keys = rig.open::<40>();
         let sent = rig.send_each(&keys, 1);
@@ -63,13 +62,13 @@ fn sessions_share_frames_only_at_level_5_and_with_packing() {
         rig.world.assert_equal_logs();
         assert_eq!(rig.world.nodes[1].core.counters.commands_applied, 40);
         let mixed = rig.mixed_commands(1);
-        assert!(if level == LEVEL_5 && packs { mixed > 30 } else { mixed == 0 }, "{mixed}");
+        assert!(if packs { mixed > 30 } else { mixed == 0 }, "{mixed}");
     }
 }
 
 #[test]
 fn commands_behind_a_run_of_one_session_keep_their_order_and_share_frames() {
-    let mut rig = Rig::new(world(LEVEL_5, Faults::default()));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     let keys = rig.open::<40>();
     let mut sent = vec![(keys[0], b"first".to_vec())];
     rig.gateway.send(keys[0], b"first").unwrap();
@@ -81,7 +80,7 @@ fn commands_behind_a_run_of_one_session_keep_their_order_and_share_frames() {
 
 #[test]
 fn commands_of_mixed_runs_are_applied_once_after_loss_and_a_failover() {
-    let mut rig = Rig::new(world(LEVEL_5, LOSSY));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, LOSSY));
     let (keys, mut sent) = (rig.open::<100>(), Vec::new());
     for round in 0..3 {
         sent.extend(rig.send_each(&keys, round));
@@ -100,7 +99,7 @@ fn commands_of_mixed_runs_are_applied_once_after_loss_and_a_failover() {
 
 #[test]
 fn each_session_gets_its_own_replies_once_after_loss_and_a_failover() {
-    let mut rig = Rig::new(world(LEVEL_4, LOSSY));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, LOSSY));
     let keys = rig.open::<200>();
     let sent: Vec<_> =
         keys.iter().flat_map(|key| (0..3).map(|n| (*key, vec![key.index() as u8, n]))).collect();
@@ -122,7 +121,7 @@ fn each_session_gets_its_own_replies_once_after_loss_and_a_failover() {
 
 #[test]
 fn sessions_stay_alive_while_they_wait_for_their_turn_on_a_slow_channel() {
-    let mut rig = Rig::new(world(LEVEL_5, Faults::default()));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     let keys = rig.open::<200>();
     for key in keys {
         rig.gateway.send(key, &[7; 8000]).unwrap();
@@ -137,7 +136,7 @@ fn sessions_stay_alive_while_they_wait_for_their_turn_on_a_slow_channel() {
 
 #[test]
 fn abandoned_session_expires_alone() {
-    let mut rig = Rig::new(world(LEVEL_4, Faults::default()));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     let [idle, gone] = rig.open();
     let resume = rig.gateway.abandon(gone);
     rig.until(|rig| rig.world.nodes[0].core.state.sessions().count() == 2);
@@ -152,7 +151,7 @@ fn abandoned_session_expires_alone() {
 
 #[test]
 fn session_with_a_full_queue_of_queries_does_not_delay_another() {
-    let mut rig = Rig::new(world(LEVEL_4, Faults::default()));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     let [slow, quick] = rig.open();
     // Each query waits for a round of heartbeats.
     while rig.gateway.query(slow, &[0; 100]).is_ok() {}
@@ -164,11 +163,9 @@ fn session_with_a_full_queue_of_queries_does_not_delay_another() {
 }
 
 #[test]
-fn gateway_waits_for_level_4_and_works_through_a_follower() {
-    let mut rig = Rig::new(world(3, Faults::default()));
+fn gateway_works_through_a_follower() {
+    let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     rig.world.wire.borrow_mut().parted.push([address(0), address(1000)]);
-    rig.until(|rig| rig.gateway.awaits_upgrade());
-    rig.world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_4));
     let [key] = rig.open();
     rig.gateway.send(key, b"a").unwrap();
     rig.gateway.send(key, b"b").unwrap();
@@ -178,7 +175,7 @@ fn gateway_waits_for_level_4_and_works_through_a_follower() {
 
 #[test]
 fn key_census_counts_the_sessions_of_a_lost_gateway_as_unconnected() {
-    let mut rig = Rig::new(world(LEVEL_5, Faults::default()));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     rig.open::<3>();
     let (results, censuses) = crossbeam_channel::bounded(1);
     let census =

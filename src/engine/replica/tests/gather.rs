@@ -3,7 +3,7 @@
 use super::clients::network;
 use super::runs::{LOSSY, client_settings, connect, runs_in_log, world};
 use super::{Faults, TestNetwork, World};
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::types::{ClientSequence, Nanos};
 use quorate_client::{
@@ -30,7 +30,7 @@ fn settle(world: &mut World, client: &mut Client<TestNetwork>, steps: usize) {
 
 /// A client that has just transmitted its first command.
 fn busy(gathers: bool, settings: ClientSettings) -> (World, Client<TestNetwork>) {
-    let mut world = world(LEVEL_5, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, settings);
     client.set_gather(gathers);
     settle(&mut world, &mut client, 100);
@@ -61,7 +61,7 @@ fn commands_after_an_unanswered_one_share_a_run_at_the_deadline() {
 
 #[test]
 fn low_level_client_gathers_only_if_asked() {
-    let mut world = world(LEVEL_5, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
     for _ in 0..3 {
         client.send(b"command").unwrap();
@@ -132,7 +132,7 @@ fn full_window_is_sent_at_once() {
 
 #[test]
 fn gathered_commands_are_applied_once_after_loss_and_a_failover() {
-    let mut world = world(LEVEL_5, LOSSY);
+    let mut world = world(NEWEST_LEVEL, LOSSY);
     let mut client = connect(&mut world, client_settings());
     client.set_gather(true);
     let (mut sent, mut answered, mut held) = (0_u64, 0_u64, 0);
@@ -164,7 +164,7 @@ fn gathered_commands_are_applied_once_after_loss_and_a_failover() {
 #[test]
 fn gateway_gathers_the_commands_of_all_sessions() {
     for gathers in [true, false] {
-        let mut world = world(LEVEL_5, Faults::default());
+        let mut world = world(NEWEST_LEVEL, Faults::default());
         let mut gateway = Gateway::new(client_settings(), network(&world)).unwrap();
         gateway.set_gather(gathers);
         let keys = [(); 3].map(|()| gateway.open(SessionOptions::default()).unwrap());

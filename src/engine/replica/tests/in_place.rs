@@ -3,12 +3,10 @@
 use super::clients::network;
 use super::runs::{LOSSY, client_settings, connect};
 use super::{Faults, TestNetwork, World, address, settings};
-use quorate_base::frame::levels::{LEVEL_6, LEVEL_7};
-use quorate_base::link::ControlToCore;
 use quorate_client::{Client, ClientSettings, ClientState, Outcome, Request};
 
 /// A cluster whose ring of replies comes round after 40 KiB.
-fn world(level: u64, faults: Faults) -> World {
+fn world(faults: Faults) -> World {
     let node = |node| {
         let mut settings = settings(node, 3);
         settings.limits.reply_bytes_max = 8192;
@@ -17,7 +15,6 @@ fn world(level: u64, faults: Faults) -> World {
         settings
     };
     let mut world = World::of((0..3).map(node).collect(), faults, 1);
-    world.nodes[0].order(ControlToCore::FoundingLevel(level));
     world.lead(1);
     world
 }
@@ -45,7 +42,7 @@ fn expect_echoes(world: &mut World, client: &mut Client<TestNetwork>) {
 
 #[test]
 fn commands_and_replies_survive_losses_while_their_memory_is_reused() {
-    let mut world = world(LEVEL_7, LOSSY);
+    let mut world = world(LOSSY);
     let mut client = connect(&mut world, client_settings());
     let mut sent = 0;
     for count in [1, 2, 3, 60, 1, 7, 60, 4, 60] {
@@ -57,7 +54,7 @@ fn commands_and_replies_survive_losses_while_their_memory_is_reused() {
 
 #[test]
 fn lost_replies_are_repaired_after_the_ring_has_come_round() {
-    let mut world = world(LEVEL_7, Faults::default());
+    let mut world = world(Faults::default());
     let mut unlucky = connect(&mut world, client_settings());
     let other = TestNetwork { own: address(1001), ..network(&world) };
     let mut busy = Client::new(ClientSettings { seed: 8, ..client_settings() }, other).unwrap();
@@ -75,23 +72,4 @@ fn lost_replies_are_repaired_after_the_ring_has_come_round() {
     world.wire.borrow_mut().cut_off.clear();
     expect_echoes(&mut world, &mut unlucky);
     assert_eq!(unlucky.counters().lanes, 1, "a new channel would get them from the table");
-}
-
-#[test]
-fn commands_from_both_sides_of_the_switch_to_level_7_are_recognised_when_resent() {
-    let mut world = world(LEVEL_6, Faults::default());
-    let mut client = connect(&mut world, client_settings());
-    let resume = client.ticket();
-    // The client never polls, so it confirms no reply.
-    for numbers in [1..=4, 5..=9] {
-        send(&mut client, numbers);
-        client.flush(world.now);
-        world.run(200, |_| false);
-        world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_7));
-        assert!(world.run(1000, |world| world.nodes[0].core.state.feature_level() == LEVEL_7));
-    }
-    let mut client = connect(&mut world, ClientSettings { resume, ..client_settings() });
-    send(&mut client, 1..=9);
-    expect_echoes(&mut world, &mut client);
-    assert_eq!(world.nodes[0].core.state.service().seen().count, 9);
 }

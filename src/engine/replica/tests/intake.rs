@@ -5,7 +5,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::gateway_rig::Rig;
 use super::runs::{client_settings, connect, world};
 use super::{Faults, STEP_NS, World};
-use quorate_base::frame::levels::LEVEL_8;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::Nanos;
 use quorate_client::{ClientState, SessionOptions};
 
@@ -31,7 +31,7 @@ fn assert_limited(world: &mut World, mut flood: impl FnMut(Nanos)) {
 #[test]
 fn pipelining_client_does_not_exceed_the_limit() {
     for bytes in [500, 6000] {
-        let mut world = world(LEVEL_8, Faults::default());
+        let mut world = world(NEWEST_LEVEL, Faults::default());
         let mut client = connect(&mut world, client_settings());
         let command = vec![7; bytes];
         assert_limited(&mut world, |now| {
@@ -43,7 +43,7 @@ fn pipelining_client_does_not_exceed_the_limit() {
 
 #[test]
 fn sessions_of_a_gateway_do_not_exceed_the_limit() {
-    let mut rig = Rig::new(world(LEVEL_8, Faults::default()));
+    let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     let keys = [(); 8].map(|()| rig.gateway.open(SessionOptions::default()).unwrap());
     let are_open =
         |rig: &Rig| keys.iter().all(|key| rig.gateway.state(*key) == Some(ClientState::Open));

@@ -4,7 +4,7 @@ use super::client_rig::{Library, Rig, Route, Start, User};
 use super::clients::network;
 use super::runs::client_settings;
 use super::{Faults, Node, TestNetwork, World, leadership, settings};
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::link::ControlToCore;
 use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
 use quorate_client::{Client, ClientSettings, ClientState};
@@ -14,7 +14,7 @@ impl Rig {
     /// Runs `test` for a client with its own channel, and for a session of a gateway.
     fn each(test: impl Fn(Self)) {
         for route in [Route::Own, Route::Gateway] {
-            let mut rig = Self::new(LEVEL_5, Faults::default());
+            let mut rig = Self::new(NEWEST_LEVEL, Faults::default());
             rig.world.run(2000, |_| false);
             rig.add(route, Start::Open);
             test(rig);
@@ -177,7 +177,7 @@ fn named(world: &mut World, number: u16) -> Box<Client<TestNetwork>> {
 }
 
 fn named_rig() -> Rig {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     let client = named(&mut rig.world, 0);
     rig.users.push(User::new(Library::Own(client)));
     rig

@@ -16,6 +16,7 @@ mod intake;
 mod local_reads;
 mod losses;
 mod matching;
+mod older_logs;
 mod one_gateway;
 mod order;
 mod overload;

@@ -3,13 +3,13 @@
 use super::Faults;
 use super::gateway_rig::Rig;
 use super::runs::world;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::ClientSequence;
 use quorate_client::{ClientState, Safeguards, SessionKey, SessionOptions};
 
 impl Rig {
-    fn with_safeguards(level: u64, safeguards: Safeguards) -> Self {
-        let mut rig = Self::new(world(level, Faults::default()));
+    fn with_safeguards(safeguards: Safeguards) -> Self {
+        let mut rig = Self::new(world(NEWEST_LEVEL, Faults::default()));
         rig.gateway.set_safeguards(safeguards);
         rig
     }
@@ -52,7 +52,7 @@ fn named() -> SessionOptions {
 
 /// Returns whether the fence has held.
 fn take_over_while_the_old_client_sends(safeguards: Safeguards, has_name: bool) -> bool {
-    let mut rig = Rig::with_safeguards(LEVEL_5, safeguards);
+    let mut rig = Rig::with_safeguards(safeguards);
     let mut options = if has_name { named() } else { SessionOptions::default() };
     let old = rig.log_in(options.clone(), None);
     options.take_over = rig.gateway.ticket(old);
@@ -80,20 +80,8 @@ fn either_safeguard_fences_the_old_client() {
 }
 
 #[test]
-fn old_client_goes_on_after_a_takeover_that_is_refused() {
-    let mut rig = Rig::with_safeguards(LEVEL_4, Safeguards::default());
-    let old = rig.log_in(SessionOptions::default(), None);
-    let mut options = SessionOptions::default();
-    options.take_over = rig.gateway.ticket(old);
-    let new = rig.gateway.open(options).unwrap();
-    rig.gateway.send(old, b"held back").unwrap();
-    rig.send_until(None, |rig| !rig.replies.is_empty());
-    assert_eq!((rig.gateway.state(new), rig.replies), (None, vec![(old, b"held back".to_vec())]));
-}
-
-#[test]
 fn last_of_several_logins_at_once_gets_the_session() {
-    let mut rig = Rig::with_safeguards(LEVEL_5, Safeguards::default());
+    let mut rig = Rig::with_safeguards(Safeguards::default());
     let first = rig.log_in(named(), None);
     let second = rig.gateway.open(named()).unwrap();
     let third = rig.log_in(named(), Some(first));

@@ -3,20 +3,17 @@
 use super::clients::network;
 use super::runs::client_settings;
 use super::{Faults, TestNetwork, World, settings};
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
-use quorate_base::link::ControlToCore;
 use quorate_base::types::Nanos;
 use quorate_client::{Client, ClientState, Outcome};
 use quorate_machine::service::Rejection;
 
-fn world(level: u64) -> World {
+fn world() -> World {
     let node = |node| {
         let mut settings = settings(node, 3);
         settings.limits.sessions.session_reply_bytes = 1024;
         settings
     };
     let mut world = World::of((0..3).map(node).collect(), Faults::default(), 1);
-    world.nodes[0].order(ControlToCore::FoundingLevel(level));
     world.lead(1);
     world
 }
@@ -37,19 +34,14 @@ fn until(
 }
 
 #[test]
-fn rest_of_a_run_is_rejected_on_every_node_also_if_the_client_is_older_than_the_level() {
-    for (first_level, is_raised) in [(LEVEL_6, false), (LEVEL_5, true), (LEVEL_5, false)] {
-        let mut world = world(first_level);
+fn rest_of_a_run_is_rejected_on_every_node_only_in_strict_order() {
+    for is_strict in [true, false] {
+        let mut world = world();
         let mut client = Client::new(client_settings(), network(&world)).unwrap();
-        client.require_strict_order();
-        until(&mut world, &mut client, |_, client| client.state() == ClientState::Open);
-        if is_raised {
-            world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_6));
-            let session = client.session().unwrap();
-            until(&mut world, &mut client, |world, _| {
-                world.nodes[0].core.state.sessions().is_strict(session)
-            });
+        if is_strict {
+            client.require_strict_order();
         }
+        until(&mut world, &mut client, |_, client| client.state() == ClientState::Open);
         // Their replies exceed the session's share at some command.
         for _ in 0..30 {
             client.send(&[7; 40]).unwrap();
@@ -62,7 +54,7 @@ fn rest_of_a_run_is_rejected_on_every_node_also_if_the_client_is_older_than_the_
         assert_eq!(outcomes[applied], Outcome::Rejected { code: Rejection::REPLY_SPACE.0 });
         let halted = Outcome::Rejected { code: Rejection::AFTER_REJECTION.0 };
         let is_kept = outcomes[applied + 1..].iter().all(|it| *it == halted);
-        assert_eq!(is_kept, first_level == LEVEL_6 || is_raised, "{outcomes:?}");
+        assert_eq!(is_kept, is_strict, "{outcomes:?}");
         for node in &world.nodes {
             assert_eq!(node.core.state.service().seen().count == applied as u64, is_kept);
         }

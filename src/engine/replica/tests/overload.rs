@@ -6,7 +6,7 @@ use super::clients::network;
 use super::runs::{client_settings, collect, command, connect, world};
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address};
 use crate::waits::Cause;
-use quorate_base::frame::levels::LEVEL_8;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::{Client, ClientSettings, ClientState, Gateway, Obstacle, SessionOptions};
 
@@ -22,7 +22,7 @@ fn slow_clock() -> Nanos {
 
 /// A cluster whose leader has measured its service, and the client that has sent those 20 commands.
 fn slow_world() -> (World, Client<TestNetwork>) {
-    let mut world = world(LEVEL_8, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
     world.nodes[0].core.time_batches(slow_clock, false);
     (1..=20).for_each(|number| _ = client.send(&command(number)).unwrap());
@@ -150,7 +150,7 @@ fn commands_that_wait_for_their_turn_are_applied_once_in_the_next_term() {
 
 #[test]
 fn clients_behind_an_unmeasured_burst_know_that_the_leader_is_there() {
-    let mut world = world(LEVEL_8, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut calm = other_client(&world);
     within(&mut world, 100, |world| {
         calm.poll(world.now, |_| {});

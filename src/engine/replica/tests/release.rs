@@ -3,8 +3,6 @@
 use super::clients::network;
 use super::runs::{client_settings, connect};
 use super::{Faults, World, address, settings};
-use quorate_base::frame::levels::LEVEL_5;
-use quorate_base::link::ControlToCore;
 use quorate_base::types::Nanos;
 use quorate_client::{ClientState, Gateway, Outcome, SessionOptions};
 
@@ -19,7 +17,6 @@ fn world() -> World {
         settings
     };
     let mut world = World::of((0..3).map(node).collect(), Faults::default(), 1);
-    world.nodes[0].order(ControlToCore::FoundingLevel(LEVEL_5));
     world.lead(1);
     world
 }

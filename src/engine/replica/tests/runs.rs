@@ -3,7 +3,7 @@
 use super::clients::network;
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address, settings};
 use crate::CoreSettings;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::limits::PIPELINE_MAX;
 use quorate_base::link::ControlToCore;
@@ -65,22 +65,20 @@ pub(super) fn runs_in_log(world: &World) -> Vec<u64> {
 }
 
 #[test]
-fn queued_commands_share_a_frame_only_from_level_4() {
-    for (level, runs) in [(3, vec![]), (LEVEL_4, vec![40])] {
-        let mut world = world(level, Faults::default());
-        let mut client = connect(&mut world, client_settings());
-        for number in 1..=40 {
-            client.try_claim(20).unwrap().fill(0xFF); // dropped, so not sent
-            client.send(&command(number)).unwrap();
-        }
-        assert_eq!(collect(&mut world, &mut client, 1), 40);
-        assert_eq!(runs_in_log(&world), runs);
+fn queued_commands_share_a_frame() {
+    let mut world = world(NEWEST_LEVEL, Faults::default());
+    let mut client = connect(&mut world, client_settings());
+    for number in 1..=40 {
+        client.try_claim(20).unwrap().fill(0xFF); // dropped, so not sent
+        client.send(&command(number)).unwrap();
     }
+    assert_eq!(collect(&mut world, &mut client, 1), 40);
+    assert_eq!(runs_in_log(&world), [40]);
 }
 
 #[test]
 fn without_packing_one_duty_cycle_appends_several_runs_of_a_client() {
-    let mut world = world(LEVEL_4, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     world.nodes[0].core.set_pack_runs(false);
     let mut client = connect(&mut world, client_settings());
     let before = world.nodes[0].core.log.tail().sequence.0;
@@ -100,7 +98,7 @@ fn without_packing_one_duty_cycle_appends_several_runs_of_a_client() {
 
 #[test]
 fn without_packing_resent_commands_of_a_run_are_trimmed() {
-    let mut world = world(LEVEL_4, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     world.nodes[0].core.set_pack_runs(false);
     let mut client = connect(&mut world, client_settings());
     let resume = client.ticket();
@@ -117,44 +115,9 @@ fn without_packing_resent_commands_of_a_run_are_trimmed() {
 }
 
 #[test]
-fn connected_client_packs_and_deepens_after_the_switch_to_level_5() {
-    let mut world = World::of(
-        (0..3).map(|node| CoreSettings { in_flight_max: 256, ..settings(node, 3) }).collect(),
-        Faults::default(),
-        1,
-    );
-    world.lead(1);
-    let mut client = connect(&mut world, client_settings());
-    world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_5));
-    for round in [1..=1, 2..=301] {
-        round.clone().for_each(|number| _ = client.send(&command(number)).unwrap());
-        collect(&mut world, &mut client, *round.start());
-    }
-    assert_eq!((runs_in_log(&world), client.counters().lanes), (vec![256, 44], 1));
-}
-
-#[test]
-fn cluster_that_began_below_level_4_packs_only_if_its_log_has_a_run() {
-    for (run_found, runs) in [(0, vec![]), (1, vec![40])] {
-        let mut world = world(3, Faults::default());
-        let mut client = connect(&mut world, client_settings());
-        world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_4));
-        // The reply to this command tells the client of the switch.
-        client.send(&command(1)).unwrap();
-        collect(&mut world, &mut client, 1);
-        let words = world.nodes[0].core.shared.words();
-        words.run_found.store(run_found, core::sync::atomic::Ordering::Relaxed);
-        (2..=41).for_each(|number| _ = client.send(&command(number)).unwrap());
-        collect(&mut world, &mut client, 2);
-        assert_eq!(world.nodes[0].core.state.feature_level(), LEVEL_4);
-        assert_eq!(runs_in_log(&world), runs);
-    }
-}
-
-#[test]
 fn resent_run_that_is_cut_differently_is_trimmed() {
     for cuts in [vec![1..=4, 5..=17], vec![1..=16, 17..=17]] {
-        let mut world = world(LEVEL_4, Faults::default());
+        let mut world = world(NEWEST_LEVEL, Faults::default());
         let mut client = connect(&mut world, client_settings());
         let resume = client.ticket();
         (1..=10).for_each(|number| _ = client.send(&command(number)).unwrap());
@@ -172,7 +135,7 @@ fn resent_run_that_is_cut_differently_is_trimmed() {
 
 #[test]
 fn deep_pipeline_gets_every_reply_once_after_loss_and_a_failover() {
-    let mut world = world(LEVEL_4, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
     let depth = PIPELINE_MAX as u64;
     (1..=depth).for_each(|number| _ = client.send(&command(number)).unwrap());
@@ -196,7 +159,7 @@ fn slow_command_costs_about_two_datagrams() {
 }
 
 fn datagrams_of_100_commands(sync_ns: u64) -> usize {
-    let mut world = world(LEVEL_4, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
     let (mut sent, mut received) = (0, std::collections::BTreeSet::new());
     for round in 0..110 {
@@ -229,7 +192,7 @@ fn datagrams_of_100_commands(sync_ns: u64) -> usize {
 
 #[test]
 fn command_after_a_quiet_time_keeps_its_channel() {
-    let mut world = world(LEVEL_4, Faults::default());
+    let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
     let end = world.now.plus(200 * Nanos::MILLISECOND);
     world.run(usize::MAX, |world| world.now > end);

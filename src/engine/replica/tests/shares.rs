@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::Faults;
 use super::client_rig::{Library, Rig, Route, Start};
-use quorate_base::frame::levels::LEVEL_8;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::frame::run;
 use quorate_base::types::{Nanos, Position};
 use quorate_client::{ClientState, Outcome};
@@ -36,7 +36,7 @@ struct Costed {
 
 impl Costed {
     fn new(route: Route, loads: &[(u64, usize)]) -> Self {
-        let mut rig = Rig::new(LEVEL_8, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         for _ in loads {
             rig.connect(route, Start::Open);
         }

@@ -6,20 +6,19 @@ mod late_hellos;
 use super::client_rig::{LOST, Library, Rig, Route, Start, User};
 use super::runs::LOSSY;
 use super::{Faults, address};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
-use quorate_base::link::ControlToCore;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::{ClientSequence, Nanos};
-use quorate_client::{ClientState, Obstacle, Outcome, Takeover};
+use quorate_client::{ClientState, Outcome, Takeover};
 use quorate_machine::service::Rejection;
 
 const MISMATCH: Outcome = Outcome::Rejected { code: Rejection::COMMAND_MISMATCH.0 };
 const AFTER_MISMATCH: Outcome = Outcome::Rejected { code: Rejection::AFTER_MISMATCH.0 };
-const ROUTES: [Route; 3] = [Route::Own, Route::Gateway, Route::Old];
+const ROUTES: [Route; 2] = [Route::Own, Route::Gateway];
 
 #[test]
 fn replaced_client_is_told_so_after_its_session_has_ended() {
     for route in [Route::Own, Route::Gateway] {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let primary = rig.connect(route, Start::Open);
         rig.execute(primary, &[b"first"]);
         rig.users[primary].paused = true;
@@ -39,7 +38,7 @@ fn replaced_client_is_told_so_after_its_session_has_ended() {
 #[test]
 fn replaced_client_that_returns_after_a_failover_is_told_and_applies_nothing() {
     for (first, second) in ROUTES.into_iter().flat_map(|first| ROUTES.map(|next| (first, next))) {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let primary = rig.connect(first, Start::Open);
         rig.execute(primary, &[b"first"]);
         rig.users[primary].paused = true;
@@ -50,7 +49,7 @@ fn replaced_client_that_returns_after_a_failover_is_told_and_applies_nothing() {
         rig.users[primary].send(b"late");
         assert_eq!(rig.outcomes(primary, 1), [Outcome::Unknown], "{first:?} {second:?}");
         assert_eq!(rig.users[primary].state(), LOST);
-        assert_eq!(rig.users[primary].replaced, first != Route::Old);
+        assert!(rig.users[primary].replaced);
         rig.users[standby].paused = false;
         assert_eq!(rig.execute(standby, &[b"second"]), [Outcome::Applied]);
         assert_eq!(rig.applied(), 2);
@@ -60,7 +59,7 @@ fn replaced_client_that_returns_after_a_failover_is_told_and_applies_nothing() {
 #[test]
 fn each_standby_with_the_same_stale_ticket_replaces_the_one_before() {
     for route in ROUTES {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let mut holder = rig.connect(route, Start::Open);
         let ticket = rig.users[holder].ticket();
         for round in 0..3 {
@@ -82,7 +81,7 @@ fn each_standby_with_the_same_stale_ticket_replaces_the_one_before() {
 
 #[test]
 fn standbys_with_a_stale_ticket_take_over_through_one_follower() {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     let primary = rig.connect(Route::Own, Start::Open);
     let start = Start::TakeOver(rig.users[primary].ticket());
     for client in 1001..=1003 {
@@ -96,7 +95,7 @@ fn standbys_with_a_stale_ticket_take_over_through_one_follower() {
 
 #[test]
 fn replaced_client_is_told_by_the_follower_that_forwards_for_its_successor() {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     for client in [1000, 1001] {
         let parted = [0, 2].map(|node| [address(node), address(client)]);
         rig.world.wire.borrow_mut().parted.extend(parted);
@@ -115,7 +114,7 @@ fn replaced_client_is_told_by_the_follower_that_forwards_for_its_successor() {
 #[test]
 fn idle_client_is_told_at_once_that_it_was_replaced() {
     for route in [Route::Own, Route::Gateway] {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let primary = rig.connect(route, Start::Open);
         let standby = rig.connect(route, Start::TakeOver(rig.users[primary].ticket()));
         assert_eq!(*rig.users[standby].takeover(), Takeover::default());
@@ -127,7 +126,7 @@ fn idle_client_is_told_at_once_that_it_was_replaced() {
 
 #[test]
 fn delayed_copy_of_a_claim_does_not_take_the_session_back() {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     let primary = rig.connect(Route::Own, Start::Open);
     let start = Start::TakeOver(rig.users[primary].ticket());
     let first = rig.add(Route::Own, start);
@@ -146,7 +145,7 @@ fn delayed_copy_of_a_claim_does_not_take_the_session_back() {
 
 #[test]
 fn standby_ignores_the_welcome_of_another_with_the_same_ticket() {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     let primary = rig.connect(Route::Own, Start::Open);
     let start = Start::Resume(rig.users[primary].ticket());
     let [first, second] = [(); 2].map(|()| rig.add(Route::Own, start));
@@ -162,7 +161,7 @@ fn standby_ignores_the_welcome_of_another_with_the_same_ticket() {
 
 #[test]
 fn new_leader_with_an_unapplied_takeover_gives_the_old_client_no_channel() {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     let primary = rig.connect(Route::Own, Start::Open);
     rig.until(|rig| rig.world.all_applied());
     // No leader commits before its own disk has the entry.
@@ -184,7 +183,7 @@ fn new_leader_with_an_unapplied_takeover_gives_the_old_client_no_channel() {
 #[test]
 fn takeover_returns_the_stored_replies_and_continues_the_numbers() {
     for route in [Route::Own, Route::Gateway] {
-        let mut rig = Rig::new(LEVEL_5, LOSSY);
+        let mut rig = Rig::new(NEWEST_LEVEL, LOSSY);
         let primary = rig.connect(route, Start::Open);
         let ticket = rig.users[primary].ticket();
         rig.execute(primary, &[b"1", b"2"]);
@@ -212,7 +211,7 @@ fn takeover_returns_the_stored_replies_and_continues_the_numbers() {
 #[test]
 fn other_bytes_under_a_used_number_are_rejected_and_so_is_every_new_command() {
     for route in ROUTES {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let primary = rig.connect(route, Start::Open);
         let ticket = rig.users[primary].ticket();
         rig.execute(primary, &[b"a", b"b", b"c"]);
@@ -230,15 +229,14 @@ fn other_bytes_under_a_used_number_are_rejected_and_so_is_every_new_command() {
 #[test]
 fn mismatch_still_stops_the_client_after_a_failover() {
     for route in ROUTES {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let primary = rig.connect(route, Start::Open);
         let ticket = rig.users[primary].ticket();
         rig.execute(primary, &[b"buy"]);
         let standby = rig.connect(route, Start::Resume(ticket));
         assert_eq!(rig.execute(standby, &[b"cancel"]), [MISMATCH]);
         rig.fail_over();
-        let expected = if route == Route::Old { Outcome::Unknown } else { AFTER_MISMATCH };
-        assert_eq!(rig.execute(standby, &[b"buy"]), [expected]);
+        assert_eq!(rig.execute(standby, &[b"buy"]), [AFTER_MISMATCH]);
         let next = rig.connect(Route::Own, Start::TakeOver(ticket));
         assert_eq!(rig.execute(next, &[b"cancel"]), [Outcome::Applied]);
         assert_eq!(rig.applied(), 2);
@@ -247,7 +245,7 @@ fn mismatch_still_stops_the_client_after_a_failover() {
 
 #[test]
 fn command_whose_reply_is_gone_is_still_compared() {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     let primary = rig.connect(Route::Own, Start::Open);
     let ticket = rig.users[primary].ticket();
     let commands: Vec<_> = (0..100).map(|number| vec![number; usize::from(number)]).collect();
@@ -263,7 +261,7 @@ fn command_whose_reply_is_gone_is_still_compared() {
 
 #[test]
 fn batch_differs_from_a_command_with_its_bytes() {
-    let mut rig = Rig::new(LEVEL_5, Faults::default());
+    let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
     let primary = rig.connect(Route::Own, Start::Open);
     let ticket = rig.users[primary].ticket();
     (0..2).for_each(|_| rig.users[primary].send_batch(&[b"a"]));
@@ -277,7 +275,7 @@ fn batch_differs_from_a_command_with_its_bytes() {
 #[test]
 fn command_that_is_unapplied_at_the_takeover_is_compared() {
     for route in ROUTES {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let primary = rig.connect(route, Start::Open);
         let ticket = rig.users[primary].ticket();
         rig.world.nodes[0].stalled = true;
@@ -291,36 +289,9 @@ fn command_that_is_unapplied_at_the_takeover_is_compared() {
 }
 
 #[test]
-fn below_level_5_a_takeover_disturbs_nobody_and_a_resume_logs_nothing() {
-    for route in [Route::Own, Route::Gateway] {
-        let mut rig = Rig::new(LEVEL_4, Faults::default());
-        let primary = rig.connect(route, Start::Open);
-        let ticket = rig.users[primary].ticket();
-        let refused = rig.add(route, Start::TakeOver(ticket));
-        rig.until(|rig| matches!(rig.users[refused].state(), ClientState::Closed(_)));
-        assert_eq!(rig.users[refused].obstacle, Some(Obstacle::NeedsUpgrade));
-        assert_eq!(rig.execute(primary, &[b"a"]), [Outcome::Applied]);
-        rig.users[primary].paused = true;
-        let before = rig.world.nodes[0].core.log.tail();
-        let resumed = rig.connect(Route::Own, Start::Resume(ticket));
-        assert_eq!(rig.world.nodes[0].core.log.tail(), before);
-        assert!(!rig.users[resumed].is_fenced());
-
-        // A command from before the switch has no digest, and is taken on trust.
-        rig.world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_5));
-        rig.until(|rig| rig.world.nodes[0].core.state.feature_level() == LEVEL_5);
-        let standby = rig.connect(route, Start::Resume(ticket));
-        assert!(rig.users[standby].is_fenced());
-        assert_eq!(rig.execute(standby, &[b"a", b"b"]), [Outcome::Applied; 2]);
-        rig.until(|rig| rig.users[resumed].replaced);
-        assert_eq!(rig.applied(), 2);
-    }
-}
-
-#[test]
 fn takeover_of_an_unknown_session_reports_its_loss() {
     for route in [Route::Own, Route::Gateway] {
-        let mut rig = Rig::new(LEVEL_5, Faults::default());
+        let mut rig = Rig::new(NEWEST_LEVEL, Faults::default());
         let user = rig.add(route, Start::TakeOver("63-1-1-1".parse().unwrap()));
         rig.until(|rig| rig.users[user].state() == LOST);
         assert_eq!((rig.users[user].obstacle, rig.users[user].replaced), (None, false));

@@ -1,8 +1,7 @@
 use super::*;
-use crate::client::{Follower, SubscribeError};
+use crate::client::Follower;
 use crate::delivery::{Rights, Source, Subscription};
 use crate::history::{History, Start};
-use crate::notice::Refusal;
 use crate::position::StreamPosition;
 use crate::server::Timeouts;
 use quorate_base::frame::lineage::{Stamp, TermRecord};
@@ -155,22 +154,4 @@ fn invalid_login_does_not_pass_its_own_messages() {
     pair.publish(&[(0, b"")]);
     assert_eq!(pair.turn(&Grants(&[]), 0), (Vec::new(), 0));
     assert_eq!(pair.turn(&OWN, 0), (vec!["@own 1.".to_owned()], 1));
-}
-
-#[test]
-fn node_of_an_earlier_release_is_named_as_the_cause() {
-    let mut follower = Follower::new(StreamName::ALL, Start::At(1), &[NodeId(0)], 0);
-    follower.connect(b"-", b"", Nanos(0)).unwrap();
-    let login = follower.pending(Nanos(0));
-    let mut old = Connection::new(TIMEOUTS, Nanos(0));
-    old.receive(&login[login.len() - 49..], Nanos(0));
-    assert_eq!(old.request().unwrap().stream, b"*", "without the notice, it names no stream");
-    old.refuse(Refusal::unavailable("the session \"*\" names no stream: a public…"), Nanos(0));
-    follower.space()[..old.pending().len()].copy_from_slice(old.pending());
-    follower.received(old.pending().len(), Nanos(0));
-    let error = follower.advance().unwrap_err();
-    assert!(
-        matches!(&error, SubscribeError::Unavailable(text) if text.contains("upgrade")),
-        "{error}"
-    );
 }

@@ -250,29 +250,21 @@ fn position_survives_as_text_and_any_edit_is_refused() {
 }
 
 #[test]
-fn follower_alternates_between_nodes_with_and_without_fingerprints() {
+fn follower_carries_the_fingerprint_of_any_message_to_the_next_node() {
     let (now, timeouts) = (Nanos(0), Timeouts { login_ns: 1, silence_ns: 1 });
     let mut follower = Follower::new(TRADES, Start::New, &[NodeId(0), NodeId(1)], u64::MAX);
     follower.resume(&position());
     let mut expected = position().fingerprint;
     let fits = PAYLOAD_BYTES_MAX - Fingerprint::BYTES;
-    let rounds = [(true, 0), (false, 30), (true, fits), (true, fits + 1), (true, 3 * fits)];
-    for ((is_new, length), number) in rounds.into_iter().zip(8..) {
+    for (length, number) in [0, 30, fits, fits + 1, 3 * fits].into_iter().zip(8..) {
         let (mut server, message) = (Connection::new(timeouts, now), vec![7; length]);
         follower.connect(b"-", b"", now).unwrap();
         server.receive(follower.pending(now), now);
         assert_eq!(server.fingerprint(), expected);
-        if is_new {
-            server.confirm_fingerprint(expected);
-        }
+        server.confirm_fingerprint(expected);
         server.accept(&Node::new().view.history, number, now);
-        if is_new {
-            expected = Fingerprint { term: 1, stamp: stamp(number) };
-            server.push_with(expected, &message);
-        } else {
-            expected = Fingerprint::default();
-            server.push(&message);
-        }
+        expected = Fingerprint { term: 1, stamp: stamp(number) };
+        server.push_with(expected, &message);
         let sent = server.pending();
         follower.space()[..sent.len()].copy_from_slice(sent);
         follower.received(sent.len(), now);

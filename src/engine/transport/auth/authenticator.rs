@@ -25,9 +25,6 @@ use quorate_base::limits::NODES_MAX;
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{GroupId, NodeId};
 
-#[doc(hidden)]
-pub use self::{Authenticator as Guard, ControlMac as ControlTag};
-
 /// Why a datagram failed authentication.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(usize)]
@@ -83,8 +80,6 @@ pub struct ControlMac {
 
 /// First two bytes of a [`ControlMac`]: "Qk".
 pub const CONTROL_TAG_MAGIC: u16 = u16::from_le_bytes(*b"Qk");
-/// Bytes of a [`ControlMac`].
-pub const CONTROL_TAG_BYTES: usize = size_of::<ControlMac>();
 
 /// The datagram authenticator of one socket.
 #[derive(Debug, Default)]
@@ -432,8 +427,10 @@ mod tests {
             let mut header = DatagramHeader { flags, ..header(DatagramKind::Data, 2) };
             sender.number(&mut header);
             let tag = sender.tag(&header, [b"bo", b"dy"]);
-            let highway =
-                ring(BOTH).signer(KeyKind::Group).unwrap().tag(&[header.as_bytes(), b"body"]);
+            let highway = ring(BOTH)
+                .signer(KeyKind::Group)
+                .unwrap()
+                .highway_hash(&[header.as_bytes(), b"body"]);
             assert_eq!(tag.get() == highway, flags == 0);
             let datagram = [header.as_bytes(), b"body", tag.as_bytes()].concat();
             let mut receiver = guard(BOTH, 0);
@@ -514,7 +511,7 @@ mod tests {
             .unwrap()
             .find(KeyKind::Client, 1)
             .unwrap()
-            .tag(&[header.as_bytes()]);
+            .highway_hash(&[header.as_bytes()]);
         let forged = [header.as_bytes(), &tag.to_le_bytes()].concat();
         assert_eq!(refused(&mut guard(BOTH, 0), &forged), Some(KeyRefusal::WrongTag));
     }

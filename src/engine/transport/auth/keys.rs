@@ -129,13 +129,6 @@ impl Key {
         self.mac(false, parts.iter().copied())
     }
 
-    /// The earlier name of [`Key::highway_hash`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn tag(&self, parts: &[&[u8]]) -> u64 {
-        self.highway_hash(parts)
-    }
-
     /// The MAC of a datagram that consists of the concatenated `parts`.
     #[doc(hidden)]
     #[must_use]
@@ -419,8 +412,8 @@ mod tests {
         assert_eq!(read.text(&KeyKind::ALL), keys.text(&KeyKind::ALL));
         assert_eq!(read.signer(KeyKind::Group).map(|key| key.id), Some(2));
         assert_eq!(
-            read.find(KeyKind::Group, 1).map(|key| key.tag(&[])),
-            Some(key(KeyKind::Group, 1).tag(&[]))
+            read.find(KeyKind::Group, 1).map(|key| key.highway_hash(&[])),
+            Some(key(KeyKind::Group, 1).highway_hash(&[]))
         );
         assert!(read.find(KeyKind::Client, 2).is_none(), "the kinds are apart");
         assert!(!keys.text(&[KeyKind::Client]).contains("group"));
@@ -476,12 +469,16 @@ mod tests {
     fn tags_are_those_of_the_published_function() {
         let secret = core::array::from_fn(|n| n as u8);
         let key = Key::new(KeyKind::Group, 1, secret);
-        assert_eq!(key.tag(&[]), 0x907A_56DE_22C2_6E53);
+        assert_eq!(key.highway_hash(&[]), 0x907A_56DE_22C2_6E53);
         let bytes: Vec<u8> = (0..64).collect();
-        let whole = key.tag(&[&bytes]);
+        let whole = key.highway_hash(&[&bytes]);
         for cut in 0..=64 {
-            assert_eq!(key.tag(&[&bytes[..cut], &bytes[cut..]]), whole, "however it is cut");
+            assert_eq!(
+                key.highway_hash(&[&bytes[..cut], &bytes[cut..]]),
+                whole,
+                "however it is cut"
+            );
         }
-        assert_ne!(key.tag(&[&bytes[1..]]), whole);
+        assert_ne!(key.highway_hash(&[&bytes[1..]]), whole);
     }
 }

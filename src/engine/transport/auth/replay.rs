@@ -11,9 +11,6 @@
 
 use crate::stream::datagram::DatagramHeader;
 
-#[doc(hidden)]
-pub use self::ChannelWindow as LaneWindow;
-
 const WORD: u64 = u64::BITS as u64;
 
 /// The window for a node: 65,536 counters. That is more than two full socket buffers (multicast and

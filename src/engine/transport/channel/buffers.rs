@@ -11,9 +11,6 @@ use super::pool::{Chain, Claim, Parts, Pool, PoolEmpty};
 use quorate_base::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES};
 use quorate_base::types::Position;
 
-#[doc(hidden)]
-pub use self::{ChannelInput as LaneIn, ChannelOutput as LaneOut, ChannelRefusal as LaneRefusal};
-
 /// A shorter part of an answer is copied, which costs less than sending it as a piece of its own.
 const BORROWED_BYTES_MIN: usize = 256;
 
@@ -498,14 +495,15 @@ mod tests {
         from: Position,
         piece: usize,
     ) {
-        let (mut at, mut scratch) = (from, vec![0; piece]);
+        let mut at = from;
         while at < out.written() {
             let to = out.written().min(at.plus(piece as u64));
-            let bytes = out.chunk(pool, at, to, &mut scratch).to_vec();
+            let mut bytes = vec![0; to.since(at) as usize];
+            out.parts(pool, &Lent::NONE, at, to).copy_to(&mut bytes);
             let end = at.plus(bytes.len() as u64);
             lane_in.cover(pool, end, true).expect("room");
-            lane_in.place(pool, at, &bytes);
-            lane_in.look(pool, end);
+            lane_in.store(pool, &Lent::NONE, at, &bytes);
+            lane_in.front_end(pool, &Lent::NONE, end);
             at = end;
         }
     }
@@ -521,7 +519,8 @@ mod tests {
             let payload: Vec<u8> = (0..*bytes).map(|at| (at * 31 + number) as u8).collect();
             let (one, two) = payload.split_at(bytes / 3);
             let from = out.written();
-            let end = out.write(&mut pool, answer(number as u64), &[one, two]).expect("room");
+            let end =
+                out.push(&mut pool, &Lent::NONE, answer(number as u64), &[one, two]).expect("room");
             carry(&mut pool, &mut out, &mut lane_in, from, 1_300);
             out.acknowledge(&mut pool, end);
             let message = lane_in.message(&pool, end).expect("good").expect("whole");
@@ -530,7 +529,7 @@ mod tests {
             let contiguous = message.payload.contiguous();
             assert!(*bytes >= 2_024 || contiguous.is_some());
             assert_eq!(message.payload.flatten().copied().collect::<Vec<u8>>(), payload);
-            lane_in.consume(&mut pool, end);
+            lane_in.consume_burst(&mut pool, &Lent::NONE, end, lane_in.front_span());
             assert!(lane_in.message(&pool, end).expect("good").is_none());
         }
         assert_eq!(pool.free_count(), free, "an idle lane holds nothing");
@@ -543,17 +542,20 @@ mod tests {
         let long = vec![0; COMMAND_BYTES_MAX];
         let too_long = [&long[..], &[0; 9]];
         let payload_bytes = COMMAND_BYTES_MAX + 9;
-        let refused = out.write(&mut pool, answer(1), &too_long);
+        let refused = out.push(&mut pool, &Lent::NONE, answer(1), &too_long);
         assert_eq!(refused, Err(ChannelRefusal::TooLong { payload_bytes }));
         let mut other = ChannelOutput::new(1, 100);
-        assert!(other.write(&mut pool, answer(1), &[&long]).is_ok());
-        assert_eq!(out.write(&mut pool, answer(1), &[&long]), Err(ChannelRefusal::PoolEmpty));
+        assert!(other.push(&mut pool, &Lent::NONE, answer(1), &[&long]).is_ok());
+        assert_eq!(
+            out.push(&mut pool, &Lent::NONE, answer(1), &[&long]),
+            Err(ChannelRefusal::PoolEmpty)
+        );
         other.acknowledge(&mut pool, other.written());
         assert_eq!(out.written(), Position(0));
-        assert_eq!(out.write(&mut pool, answer(1), &[&[0; 200]]), Ok(Position(224)));
-        assert_eq!(out.write(&mut pool, answer(2), &[]), Err(ChannelRefusal::LaneFull));
+        assert_eq!(out.push(&mut pool, &Lent::NONE, answer(1), &[&[0; 200]]), Ok(Position(224)));
+        assert_eq!(out.push(&mut pool, &Lent::NONE, answer(2), &[]), Err(ChannelRefusal::LaneFull));
         out.acknowledge(&mut pool, Position(200));
-        assert_eq!(out.write(&mut pool, answer(2), &[]), Ok(Position(248)));
+        assert_eq!(out.push(&mut pool, &Lent::NONE, answer(2), &[]), Ok(Position(248)));
     }
 
     #[test]
@@ -562,8 +564,8 @@ mod tests {
             let mut pool = Pool::new(4 << 20, 2048);
             let mut lane_in = ChannelInput::new(0);
             lane_in.cover(&mut pool, Position(24), true).expect("room");
-            lane_in.place(&mut pool, Position(0), &length.to_le_bytes());
-            assert_eq!(lane_in.look(&pool, Position(24)), None);
+            lane_in.store(&mut pool, &Lent::NONE, Position(0), &length.to_le_bytes());
+            assert_eq!(lane_in.front_end(&pool, &Lent::NONE, Position(24)), None);
             assert!(lane_in.has_message(Position(24)));
             let bad = lane_in.message(&pool, Position(24)).expect_err("bad");
             assert_eq!(bad, BadMessage { length });
@@ -583,7 +585,7 @@ mod tests {
             let (mut out, mut lane_in) = (ChannelOutput::new(1, 1 << 20), ChannelInput::new(0));
             for (number, &size) in sizes.iter().enumerate() {
                 let payload = vec![number as u8; size];
-                out.write(&mut pool, answer(number as u64), &[&payload]).expect("room");
+                out.push(&mut pool, &Lent::NONE, answer(number as u64), &[&payload]).expect("room");
             }
             carry(&mut pool, &mut out, &mut lane_in, Position(0), piece);
             let end = out.written();
@@ -602,7 +604,7 @@ mod tests {
                 prop_assert_eq!(message.answer().client_sequence().0, number as u64);
                 prop_assert_eq!(message.payload.len(), size);
                 prop_assert!(message.payload.flatten().all(|&byte| byte == number as u8));
-                lane_in.consume(&mut pool, end);
+                lane_in.consume_burst(&mut pool, &Lent::NONE, end, lane_in.front_span());
             }
             out.acknowledge(&mut pool, end);
             prop_assert_eq!(pool.free_count(), free);

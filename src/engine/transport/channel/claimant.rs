@@ -1,11 +1,8 @@
 //! What a hello says about its client, so that a leader can tell a takeover from a reconnection.
-//!
-//! The two words travel in header fields that leaders of release 0.1.2 ignore, and that clients of
-//! that release leave at 0.
 
 use quorate_base::types::Generation;
 
-/// Set in the id of every client that sends one.
+/// Set in the id of every client. A stored holder record can have an id without it.
 pub const ID_BIT: u64 = 1 << 63;
 
 /// Set in the session id of a hello that must not resume the session unless that is fenced. A leader
@@ -54,12 +51,6 @@ impl Claimant {
         self.generation != 0 && self.generation != Self::mark_of(generation)
     }
 
-    /// Whether the client is of a release before 0.1.3, and so has said nothing about itself.
-    #[must_use]
-    pub fn is_old(self) -> bool {
-        self.id & ID_BIT == 0
-    }
-
     #[must_use]
     pub fn words(self) -> [u64; 2] {
         let flags =
@@ -67,22 +58,23 @@ impl Claimant {
         [self.id, self.standing as u64 | flags | u64::from(self.generation) << 32]
     }
 
+    /// `None` without an id. No leader could fence such a client, so its hello is dropped.
     #[must_use]
-    pub fn from_words([id, word]: [u64; 2]) -> Self {
+    pub fn from_words([id, word]: [u64; 2]) -> Option<Self> {
         if id & ID_BIT == 0 {
-            return Self::default();
+            return None;
         }
         let standing = match word as u8 {
             1 => ClaimKind::Claims,
             2 => ClaimKind::Holds,
             _ => ClaimKind::Unrecorded,
         };
-        Self {
+        Some(Self {
             id,
             standing,
             mismatched: word & MISMATCHED != 0,
             is_strict: word & STRICT != 0,
             generation: (word >> 32) as u32,
-        }
+        })
     }
 }

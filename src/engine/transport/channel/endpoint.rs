@@ -36,9 +36,6 @@ use quorate_base::limits::{
 };
 use quorate_base::types::{Nanos, Position, Received, SessionId};
 
-#[doc(hidden)]
-pub use self::{ChannelEnd as LaneEnd, ChannelError as LaneError};
-
 /// Interval between statuses while data arrives, in nanoseconds. Only statuses measure the
 /// round trip.
 const STATUS_EVERY_NS: u64 = 20 * Nanos::MILLISECOND;

@@ -2,7 +2,6 @@
 
 pub mod buffers;
 pub mod claimant;
-mod compat;
 pub mod deadline;
 #[doc(hidden)]
 pub mod deadlines;

@@ -11,7 +11,7 @@
 use super::message::RequestHeader;
 use super::pool::Parts;
 pub use quorate_base::frame::run::reply_word;
-use quorate_base::frame::run::{Items, LENGTH_BYTES, REPLY_LENGTH_SHIFT};
+use quorate_base::frame::run::{LENGTH_BYTES, REPLY_LENGTH_SHIFT};
 use quorate_base::limits::RUN_BYTES_MAX;
 
 /// [`RequestHeader::kind`] of a run of commands.
@@ -60,14 +60,6 @@ pub fn extend(header: &mut RequestHeader, further: u8, more: usize) {
     (header.kind, header.flags) = (REQUEST_RUN, further);
 }
 
-/// Whether `items` is exactly `count` commands of at most `longest` bytes, each after its length.
-#[inline]
-#[must_use]
-pub fn holds_commands(items: &[u8], count: u64, longest: usize) -> bool {
-    Items(items).are_exactly(count)
-        && (items.len() <= longest || Items(items).all(|item| item.len() <= longest))
-}
-
 /// The commands of a request, read in place. As an iterator, it ends before an impossible length.
 #[derive(Clone, Debug)]
 pub struct Commands<'p> {
@@ -96,7 +88,7 @@ impl<'p> Commands<'p> {
         length.copy_from_slice(&self.first_bytes.unwrap_or(0).to_le_bytes());
         self.rest.truncated(rest.len()).copy_to(rest);
     }
-    /// As [`holds_commands`], and they fit in a run.
+    /// Whether these are exactly `count` commands of at most `longest` bytes, and they fit in a run.
     #[must_use]
     pub fn are_exactly(mut self, count: u64, longest: usize) -> bool {
         let Some(first_bytes) = self.first_bytes else { return count == 0 };
@@ -164,6 +156,7 @@ mod tests {
     use super::*;
     use crate::channel::loans::Lent;
     use crate::channel::pool::{Chain, Claim, Pool};
+    use quorate_base::frame::run::Items;
     use quorate_base::types::Position;
 
     proptest! {
@@ -197,7 +190,8 @@ mod tests {
             for lent in [Lent::one(payload), Lent::NONE] {
                 let commands = Commands::new(&request, chain.parts(&pool, &lent, Position(0), end));
                 let count = lengths.len() as u64;
-                prop_assert_eq!(commands.clone().are_exactly(count, longest), holds_commands(&items, count, longest));
+                let is_valid = Items(&items).are_exactly(count) && Items(&items).all(|it| it.len() <= longest);
+                prop_assert_eq!(commands.clone().are_exactly(count, longest), is_valid);
                 let each: Vec<Vec<u8>> = commands.clone().map(|it| it.flatten().copied().collect()).collect();
                 prop_assert_eq!(each, Items(&items).collect::<Vec<_>>());
                 let mut copy = vec![0; commands.stored_bytes()];

@@ -37,11 +37,6 @@ use quorate_base::limits::{
 };
 use quorate_base::types::{Nanos, SessionId};
 
-#[doc(hidden)]
-pub use self::{
-    ChannelIndex as LaneIndex, ChannelTable as NodeLanes, ChannelTableSettings as LanesSettings,
-};
-
 /// Size of the buffer that joins the pieces of a send, for a network that cannot gather them.
 const SCRATCH_BYTES: usize = 60 * 1024;
 
@@ -250,17 +245,6 @@ impl ChannelTable {
         if !slot.dirty {
             slot.dirty = true;
             self.dirty.push_back(channel.0);
-        }
-    }
-    /// Makes the next [`ChannelTable::transmit_due`] send a datagram on each channel, also on an idle one.
-    #[cold]
-    pub fn acknowledge_all(&mut self, now: Nanos) {
-        for number in 0..self.channels.len() as u32 {
-            let slot = &mut self.channels[number as usize];
-            if slot.state == ChannelState::Open && !slot.route.is_carried() {
-                slot.end.acknowledge_now();
-                self.reschedule(now, ChannelIndex(number));
-            }
         }
     }
     /// Closes all channels, for example when this node stops being the leader.

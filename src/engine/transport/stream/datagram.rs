@@ -12,9 +12,6 @@ use quorate_base::types::{
     Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term,
 };
 
-#[doc(hidden)]
-pub use self::ChannelHeader as LaneHeader;
-
 /// First two bytes of every datagram: "Qr".
 pub const DATAGRAM_MAGIC: u16 = u16::from_le_bytes(*b"Qr");
 /// The protocol version that this build sends and accepts.
@@ -85,9 +82,6 @@ pub const REFUSE_OVERLOADED: u32 = 13;
 pub const REFUSE_BOOTSTRAPPING: u32 = 1 << 16;
 /// In [`RefuseBody::reserved`] for an unknown session: the cluster is at feature level 5.
 pub const REFUSE_AT_LEVEL_5: u32 = 1 << 17;
-/// In [`RefuseBody::reserved`] for an unknown session: the session is open, and the refusal is for
-/// a replaced client of a release that does not know [`REFUSE_REPLACED`].
-pub const REFUSE_OLD_CLIENT: u32 = 1 << 18;
 /// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: another history has superseded
 /// that of the node's log.
 pub const REFUSE_SUPERSEDED: u32 = 1 << 19;

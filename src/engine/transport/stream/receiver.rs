@@ -175,16 +175,6 @@ impl Receiver {
         self.take(now, from, to, repair, missing)
     }
 
-    /// Marks `from..to` as received although it was not sent, even beyond the window. This is for the
-    /// body of a padding frame, which is all zeros.
-    pub fn advance_over(&mut self, now: Nanos, from: Position, to: Position) -> DataOutcome {
-        if to <= from {
-            return DataOutcome::Duplicate;
-        }
-        self.tail = self.tail.max(to);
-        self.take(now, from, to, false, |_, _| {})
-    }
-
     /// Records that the sender has sent everything below `tail`, which reveals a loss at the end.
     pub fn on_tail(&mut self, now: Nanos, tail: Position) {
         if tail > self.tail {
@@ -252,10 +242,6 @@ impl Receiver {
     #[inline]
     pub fn is_overrun(&self, sent: Position) -> bool {
         self.tail.max(sent) > self.window_end || self.gaps.len() > self.gaps.capacity() / 2
-    }
-    #[must_use]
-    pub fn gap_count(&self) -> usize {
-        self.gaps.len()
     }
     /// The round-trip estimate, measured from NAK to retransmission.
     #[must_use]
@@ -586,16 +572,6 @@ mod tests {
         assert_eq!(receiver.received().position(), Position(100));
         assert_eq!(asked(&mut receiver, NOW), [(100, 130), (140, 160)]);
         assert_eq!(data(&mut receiver, 100, 140).1, [(100, 120), (120, 130)]);
-    }
-
-    #[test]
-    fn padding_bodies_count_as_received_also_beyond_the_window() {
-        let mut receiver = receiver(16);
-        data(&mut receiver, 100, 132);
-        receiver.advance_over(NOW, Position(132), Position(5_000));
-        assert_eq!(receiver.received().position(), Position(5_000));
-        assert_eq!(receiver.window_end(), Position(6_000));
-        assert_eq!(data(&mut receiver, 5_000, 5_010).1, [(5_000, 5_010)]);
     }
 
     #[test]

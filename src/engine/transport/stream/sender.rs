@@ -253,12 +253,6 @@ impl Sender {
         self.peers[receiver].paces = paces;
         self.move_limit();
     }
-    /// Restarts a receiver that has rejoined at `start`, and discards its earlier reports.
-    pub fn reset_receiver(&mut self, receiver: usize, start: Position) {
-        self.peers[receiver].begin_again(start, self.settings.window_bytes);
-        self.move_limit();
-        self.schedule_heartbeat();
-    }
 
     /// Applies a receiver's status. Returns false, and changes nothing, if the receiver is unknown or
     /// acknowledges bytes that were never sent.

@@ -17,6 +17,7 @@ use rustix::io::Errno;
 
 use super::layout::{Label, Listing, PART_SUFFIX};
 use super::segment::{self, Frames, PIECE_BYTES, Pace, have_same_bytes, leads_to};
+use crate::disk::allocation::allocate_as_written;
 use crate::disk::files::DiskFile;
 use crate::memory::hot_tier::free_bytes;
 use crate::random::random_u64;
@@ -84,6 +85,7 @@ impl Part {
     pub(super) fn create(archive: &Path, name: &str) -> io::Result<(Self, File)> {
         let path = archive.join(format!("{name}.{:016x}{PART_SUFFIX}", random_u64()));
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        allocate_as_written(&file);
         Ok((Self(path), file))
     }
 

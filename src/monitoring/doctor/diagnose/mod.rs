@@ -45,8 +45,7 @@ pub(super) struct WrongSource {
 #[derive(Clone, Debug)]
 pub(super) struct Observed {
     pub(super) data: Result<DataReply, Failure>,
-    /// Not tried if the peer is too old.
-    pub(super) control: Option<Result<ControlReply, Failure>>,
+    pub(super) control: Result<ControlReply, Failure>,
     pub(super) catch_up: Result<Connected, Failure>,
     pub(super) largest_datagram: Option<Result<usize, Failure>>,
     /// Whether multicast from this host reaches the peer.
@@ -62,7 +61,7 @@ pub(super) struct Observed {
 
 impl Observed {
     fn control_reply(&self) -> Option<&ControlReply> {
-        self.control.as_ref()?.as_ref().ok()
+        self.control.as_ref().ok()
     }
 
     pub(super) fn info(&self) -> Option<&NodeInfo> {
@@ -82,9 +81,8 @@ impl Observed {
     /// Why a check that needs the answer of the control port was not made.
     const fn why_no_info(&self) -> &'static str {
         match self.control {
-            None => "the peer's version is too old to answer; upgrade it",
-            Some(Err(_)) => "needs an answer from the control port",
-            Some(Ok(_)) => "needs matching keys",
+            Err(_) => "needs an answer from the control port",
+            Ok(_) => "needs matching keys",
         }
     }
 }
@@ -171,7 +169,7 @@ fn without_udp(local: &Local, custom: CustomTransport, peer: &Peer, seen: &Obser
 }
 
 fn down(peer: &Peer, seen: &Observed) -> Option<Check> {
-    let control = seen.control.as_ref()?.as_ref().err()?;
+    let control = seen.control.as_ref().err()?;
     let failures = [seen.data.as_ref().err()?, control, seen.catch_up.as_ref().err()?];
     let (node, ip) = (peer.node, peer.data.ip());
     if failures.contains(&&Failure::Closed) {
@@ -221,27 +219,15 @@ fn data_port(peer: &Peer, seen: &Observed) -> Check {
         Err(Failure::Silent) if seen.rejects_client_key() => {
             Check::unknown(NAME, "needs matching keys")
         }
-        Err(failure) => {
-            let mut check = blocked(NAME, "UDP", peer.data, failure);
-            if *failure == Failure::Silent && seen.control_reply().is_none() {
-                check.detail += " (nor does an old version that has other keys)";
-            }
-            check
-        }
+        Err(failure) => blocked(NAME, "UDP", peer.data, failure),
     }
 }
 
 fn control_port(local: &Local, peer: &Peer, seen: &Observed) -> Check {
     const NAME: &str = "control port";
     let reply = match &seen.control {
-        None => return Check::unknown(NAME, seen.why_no_info()),
-        Some(Err(Failure::Silent)) if seen.data.is_err() => {
-            let mut check = blocked(NAME, "UDP", peer.control, &Failure::Silent);
-            check.detail += " (nor does an old version)";
-            return check;
-        }
-        Some(Err(failure)) => return blocked(NAME, "UDP", peer.control, failure),
-        Some(Ok(reply)) => reply,
+        Err(failure) => return blocked(NAME, "UDP", peer.control, failure),
+        Ok(reply) => reply,
     };
     let deaf = |receiver: NodeId, sender: NodeId| {
         let detail = format!("node {receiver} gets no control messages from node {sender}");

@@ -21,8 +21,8 @@ fn answer(reply: Reply) -> ControlReply {
 
 fn with_info(info: NodeInfo) -> Observed {
     Observed {
-        data: Ok(DataReply { node: NodeId(2), verified: true, answers_diagnostics: true }),
-        control: Some(Ok(answer(Reply::Info { info, accepts_client_key: true }))),
+        data: Ok(DataReply { node: NodeId(2), verified: true }),
+        control: Ok(answer(Reply::Info { info, accepts_client_key: true })),
         catch_up: Ok(Connected::Authenticated),
         largest_datagram: Some(Ok(1408)),
         multicast_out: Some(Ok(true)),
@@ -64,10 +64,8 @@ fn expect(local: &Local, seen: &Observed, starts: &[&str]) {
 }
 
 #[test]
-fn old_peer_is_unknown_and_not_a_finding() {
+fn healthy_peer_has_no_problem() {
     expect(&local(), &healthy(), &[]);
-    let old = ["unknown control port: the peer's version", "unknown clock", "unknown keys"];
-    expect(&local(), &Observed { control: None, ..healthy() }, &old);
 }
 
 #[test]
@@ -122,7 +120,7 @@ fn another_history_is_not_blamed_on_the_network() {
 fn another_node_or_group_at_the_address_is_the_only_finding() {
     let other = with_info(NodeInfo { node: NodeId(1), ..info() });
     expect(&local(), &other, &["finding peer: node 1 answers at 10.0.0.3:2"]);
-    let control = Some(Ok(answer(Reply::Refused(Refusal::OtherGroup))));
+    let control = Ok(answer(Reply::Refused(Refusal::OtherGroup)));
     let foreign = Observed { control, data: Err(Failure::Silent), ..healthy() };
     expect(&local(), &foreign, &["finding peer: 10.0.0.3:2 belongs to"]);
 }

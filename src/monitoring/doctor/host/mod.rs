@@ -7,6 +7,3 @@ mod facts;
 pub use checks::{HostCheck, check_host};
 pub use cpus::{CpuWatch, Disturbance, cpu_model, is_virtual};
 pub use facts::HostInfo;
-
-#[doc(hidden)]
-pub use self::HostInfo as Facts;

@@ -10,7 +10,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use quorate_admin::telemetry::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME};
-use quorate_control::event_code::EventCode;
+use quorate_control::event::code::EventCode;
 
 /// How much of the files is read.
 const TAIL_BYTES: u64 = 256 * 1024;

@@ -22,18 +22,20 @@ use quorate_admin::recovery::PlanRequest;
 
 use crate::node::catch_up::transport::{Passed, TransferCommand};
 use crate::node::process::{FAILURE_PREFIX, Running, Task};
+use crate::node::threads::refresh::Freshness;
+use quorate_admin::socket::Line;
 use quorate_admin::telemetry::stages;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
 use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::identities::Change;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use quorate_base::link::{Layout, Purpose, SharedWords};
 use quorate_base::types::{Chain, Nanos, NodeId, Position, Sequence};
 use quorate_control::catch_up::{CatchUpRequest, RangeRequest};
 use quorate_control::election::CoreStatus;
+use quorate_io::clock::SystemClock;
 use quorate_replica::clients::names::NameFilter;
 use quorate_sdk::security::directory::Contents;
 
@@ -41,6 +43,24 @@ impl ControlThread {
     /// Answers one line from the admin socket or the HTTP server.
     pub(super) fn answer(&mut self, sender: Sender<'_>, line: &str, now: Nanos) -> Value {
         codec::encode(&self.authorize_and_run(sender, line, now))
+    }
+
+    /// Answers a line from the admin socket, unless it must wait for a duty cycle of the core.
+    pub(super) fn answer_socket(
+        &mut self,
+        Line { peer, text, waits_since }: Line<'_>,
+        core: Freshness,
+    ) -> Option<String> {
+        if matches!(text.parse(), Ok(Request::FreshStatus)) {
+            // The line may have arrived after this cycle began.
+            let asked = *waits_since.get_or_insert_with(|| SystemClock.now());
+            if core.holds_back(asked) {
+                self.core.refresh.ask(asked);
+                self.core.waker.wake();
+                return None;
+            }
+        }
+        Some(self.answer(Sender::User(peer), text, core.now).to_string())
     }
 
     /// Runs at most one job of the HTTP thread.
@@ -224,7 +244,9 @@ impl ControlThread {
         let (by, controller) = (Who::new(who.as_bytes()), &mut self.controller);
         let certificates = &self.security.keys.certificates;
         match request {
-            Request::Status => Ok(Response::Status(Box::new(self.status(now)))),
+            Request::Status | Request::FreshStatus => {
+                Ok(Response::Status(Box::new(self.status(now))))
+            }
             Request::AwaitStop => {
                 self.cluster.group_stop.wait_for_caller(now);
                 self.execute(Request::Status, call, now)
@@ -447,7 +469,6 @@ impl ControlThread {
             controller: &self.controller,
             locations: &self.locations,
             words: self.shared.words(),
-            may_pack: self.cluster.levels.may_pack,
         }
     }
 
@@ -480,16 +501,10 @@ impl ControlThread {
     ) -> Answer {
         let holds_names =
             matches!(request, Request::ReplaceAndHold(..) | Request::RevokeAndHold(_));
-        let level = self.controller.levels().in_force();
-        self.security.identities.propose(check, holds_names, by, level, &self.core)
+        self.security.identities.propose(check, holds_names, by, &self.core)
     }
 
     fn forward_to_leader(&mut self, call: &Forward<'_>, now: Nanos) -> Answer {
-        if call.condition.is_some()
-            && !Capability::ForwardedConditions.is_enabled_at(self.controller.levels().in_use())
-        {
-            return Err(Refusal::OnlyLeaderAuthorizes);
-        }
         if self.controller.is_removed() {
             return Err(Refusal::declined("this node was removed from the cluster"));
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::threads::refresh::Refresh;
 use quorate_base::link::{ControlLink, ControlToCore, Wake};
 use quorate_control::controller::Controller;
 use quorate_edge::leader::CorePort;
@@ -14,14 +15,14 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct CoreLink {
     pub(crate) channels: ControlLink,
     pub(crate) waker: Arc<dyn Wake>,
+    pub(crate) refresh: Arc<Refresh>,
 }
 
 impl CoreLink {
     /// What the location handler needs to append records.
     pub(super) fn port(&self, controller: &Controller) -> CorePort<'_> {
-        let (leads, feature_level) =
-            (controller.election().leads(), controller.levels().in_force());
-        CorePort { link: &self.channels, waker: &*self.waker, leads, feature_level }
+        let leads = controller.election().leads();
+        CorePort { link: &self.channels, waker: &*self.waker, leads }
     }
 
     /// Sends a message and wakes the core.

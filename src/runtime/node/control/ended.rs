@@ -7,8 +7,8 @@ pub enum Ended {
     Orderly,
     /// It must be started again, to install another node's snapshot or to join a generation forced on another node.
     Renewed,
-    /// It is the designated primary of two voters and the other is unreachable. Call
-    /// [`go_on_as_agreed`](crate::node::survivor::go_on_as_agreed), then start it again.
+    /// It is the designated primary of two voters and the other is unreachable. It must
+    /// start a generation as the only voter before it is started again.
     Alone,
     /// It was asked to stop, but the disk did not sync all acknowledged entries in time.
     Unsynced,

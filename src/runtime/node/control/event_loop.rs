@@ -20,15 +20,16 @@ use crossbeam_channel::Receiver;
 
 use super::cluster::{limits, membership, service_version, upgrade};
 use super::ended::Ended;
-use super::permissions::Sender;
 use super::sources::Sources;
 use super::storage::restart;
 use super::thread::ControlThread;
 use crate::erased::AnyControl;
 use crate::node::recovery::restored_point;
 use crate::node::threads::cycle_timer::Cycles;
+use crate::node::threads::refresh::Freshness;
 use quorate_admin::protocol::Request;
 use quorate_admin::protocol::response::audit_outcome;
+use quorate_admin::telemetry::liveness::core_age_ns;
 use quorate_admin::vitals::Phase;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::ListedMember;
@@ -71,7 +72,6 @@ impl ControlThread {
             }
         };
         self.departure.event_gate.set_leads(false);
-        self.cluster.levels.follow_gate(now, &mut self.controller);
         self.controller.handle(now, Input::Stopped);
         self.carry_out(&mut sources.network);
         self.cluster.overwrite.hand_over(&self.controller);
@@ -103,6 +103,9 @@ impl ControlThread {
         if self.guard.has_panicked() {
             return Some(Ended::Halted);
         }
+        // This is read first, so that all the input below is at least as new.
+        let published = self.core.refresh.published();
+        let core_age_ns = core_age_ns(self.shared.words(), now).unwrap_or(0);
         self.follow_members(now);
         self.receive_election_input(&mut sources.network, now);
         self.check_wall_clock(now);
@@ -116,7 +119,9 @@ impl ControlThread {
             fix.poll();
         }
         self.limit_intake(now);
-        sources.serve_admin(|peer, line| self.answer(Sender::User(peer), line, now).to_string());
+        sources.serve_admin(|line| {
+            self.answer_socket(line, Freshness { now, published, core_age_ns })
+        });
         self.run_timers(sources, now);
         let stop = self.carry_out(&mut sources.network);
         #[cfg(feature = "http")]
@@ -139,7 +144,6 @@ impl ControlThread {
     }
 
     fn receive_election_input(&mut self, network: &mut AnyControl, now: Nanos) {
-        self.cluster.levels.follow_gate(now, &mut self.controller);
         self.controller.handle(now, Input::Sample(CoreStatus::of(self.shared.words())));
         let core = self.monitor.slow.sample(now, self.shared.words(), &mut self.events);
         self.controller.handle(now, Input::Stall(core));
@@ -203,7 +207,7 @@ impl ControlThread {
         self.cluster.members.audit_refusal(self.controller.members(), &mut self.events);
         let verdict = self.currency(now);
         let (keys, events) = (&mut self.security.keys, &mut self.events);
-        keys.advance(now, self.controller.levels().in_use(), events);
+        keys.advance(now, events);
         self.security.rotation.poll(now, keys, &self.controller, &mut self.catch_up, events);
         self.security.operators.poll(now, &self.controller, &mut self.catch_up, events);
         self.admin.survey.poll(now, &self.controller, &self.cluster.members, &mut self.catch_up);
@@ -213,11 +217,8 @@ impl ControlThread {
         keys.certificates.distribute_and_report(now, &self.catch_up, &self.locations, events);
     }
 
-    /// Warns of edges that may not read runs, and finalizes an upgrade if the node is set to.
+    /// Finalizes an upgrade if the node is set to.
     fn follow_upgrade(&mut self, now: Nanos) {
-        if self.shared.words().packs_runs.load(Ordering::Relaxed) != 0 {
-            self.locations.report_old_edges(&mut self.events);
-        }
         if self.cluster.levels.finalizes_automatically && self.upgrade(now).is_ready() {
             let answer = upgrade::finalize(&mut self.controller, true);
             let line = Request::FinalizeUpgrade.to_string();

@@ -4,18 +4,17 @@ use std::sync::atomic::Ordering;
 
 use super::fix_sessions::FixHandler;
 use super::thread::ControlThread;
-use quorate_admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
+use quorate_admin::fix_sessions::{FixPage, FixSession};
 use quorate_admin::protocol::{Answer, Refusal, Response};
-use quorate_base::frame::levels::Capability;
 use quorate_base::link::ControlToCore;
 use quorate_base::text::escape;
-use quorate_base::text::spelling::distance;
 use quorate_base::types::Nanos;
 use quorate_io::clock::wall_time;
 use quorate_machine::service::IdentityName;
 use quorate_machine::service::fix_acceptor::{
     Action, Operation, Row, SEQUENCE_NUMBER_MAX, Ticket, Who,
 };
+use strsim::osa_distance;
 
 /// Sessions in one answer to `fix list`.
 const PAGE: usize = 256;
@@ -54,9 +53,6 @@ impl ControlThread {
 
     /// The admin command `fix reconciled`.
     pub(super) fn reconcile_fix(&self, party: IdentityName, ticket: Ticket, by: Who) -> Answer {
-        if !Capability::DialledEvidence.is_enabled_at(self.controller.levels().in_force()) {
-            return Err(Refusal::declined(CANNOT_RECONCILE));
-        }
         self.operate_fix(party, Action::RECONCILED, ticket, by)
     }
 
@@ -69,9 +65,6 @@ impl ControlThread {
         by: Who,
     ) -> Answer {
         let handler = self.fix_handler()?;
-        if !Capability::FixTerms.is_enabled_at(self.controller.levels().in_force()) {
-            return Err(Refusal::declined(NOT_FINALIZED));
-        }
         if !handler.accepts_fix {
             return Err(Refusal::declined(
                 "the service does not accept FIX at the version in force; see `quorate set \
@@ -141,7 +134,7 @@ fn unknown_name<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String 
         if candidate.contains(wanted.as_str()) {
             Some(usize::from(candidate != wanted) * limit)
         } else if candidate.len().abs_diff(wanted.len()) <= limit {
-            Some(distance(&wanted, candidate)).filter(|&edits| edits <= limit)
+            Some(osa_distance(&wanted, candidate)).filter(|&edits| edits <= limit)
         } else {
             None
         }

@@ -135,7 +135,6 @@ impl ControlThread {
             Report::LevelRaised(level) => events.feature_level_raised(level),
             Report::EntrySkipped(entry) => events.entry_skipped(entry),
             Report::ApplyResumed(entry) => events.apply_resumed(entry),
-            Report::OverwriteIgnored(why) => events.overwrite_ignored(why),
             Report::OverwriteUsed { leader, generation } => {
                 events.overwrite_used(leader, generation);
             }

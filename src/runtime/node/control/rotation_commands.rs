@@ -8,7 +8,6 @@ use quorate_admin::rotation::{
     EdgeWithoutAuthority, MemberKeys, Named, OldKeySession, OldKeyUsers,
 };
 use quorate_assembly::key_exchange;
-use quorate_base::frame::levels::Capability;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_replica::clients::key_census::{Census, NAMED_MAX};
 use quorate_sdk::security::certificates::renewal::Holdings;
@@ -18,10 +17,8 @@ use quorate_transport::auth::rotation::{self, Nodes, Secrets};
 
 impl ControlThread {
     fn check_rotation(&self) -> Result<(), Refusal> {
-        if !Capability::Rotation.is_enabled_at(self.controller.levels().in_use()) {
-            return Err(Refusal::declined(
-                "rotation needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`",
-            ));
+        if !self.controller.levels().has_joined() {
+            return Err(Refusal::declined("this node has not joined the cluster yet"));
         }
         if self.controller.is_removed() {
             return Err(Refusal::declined("this node was removed from the cluster"));
@@ -79,32 +76,22 @@ impl ControlThread {
     pub(super) fn start_rotation(&mut self, with_identity: bool) -> Answer {
         self.check_rotation()?;
         let secrets = draw_secrets(with_identity)?;
-        let removed = self.removed_members().unwrap_or_default();
+        let removed = key_exchange::removed(&self.controller);
         self.security
             .keys
             .rotate(&|keys| rotation::begin(keys, &secrets, removed), &mut self.events)
     }
 
-    /// Checks that every member can let one rotation succeed another. Returns the removed members.
-    fn check_succession(&self) -> Result<Nodes, Refusal> {
-        self.check_rotation()?;
-        self.removed_members().ok_or_else(|| {
-            Refusal::declined(
-                "starting again or aborting needs a finalized upgrade (feature level 6); run \
-                 `quorate upgrade finalize`, or finish this rotation and start another",
-            )
-        })
-    }
-
     pub(super) fn restart_rotation(&mut self, group_key: u32, with_identity: bool) -> Answer {
-        let removed = self.check_succession()?;
+        self.check_rotation()?;
+        let removed = key_exchange::removed(&self.controller);
         let secrets = draw_secrets(with_identity || self.rotates_identity())?;
         let (keys, events) = (&mut self.security.keys, &mut self.events);
         keys.rotate(&|keys| rotation::again(keys, group_key, &secrets, removed), events)
     }
 
     pub(super) fn abort_rotation(&mut self, group_key: u32) -> Answer {
-        self.check_succession()?;
+        self.check_rotation()?;
         let secret = draw_secret().map_err(Refusal::declined)?;
         self.security
             .keys

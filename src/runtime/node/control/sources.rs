@@ -10,15 +10,16 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
 use crate::erased::AnyControl;
-use quorate_admin::socket::{AdminSocket, FIRST_TOKEN};
+use quorate_admin::socket::{AdminSocket, FIRST_TOKEN, Line};
 use quorate_base::link::Wake;
-use quorate_io::net::peer::Peer;
 use quorate_sdk::environment::ControlNetwork;
 use quorate_sdk::environment::error::SourceError;
 
 const SOCKET: Token = Token(0);
 const ADMIN: Token = Token(1);
 const WAKER: Token = Token(2);
+/// How soon an admin request whose answer was put off is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 const _: () = assert!(WAKER.0 < FIRST_TOKEN);
 
 /// The poll and its waker. They exist before the control network, which needs the waker.
@@ -71,6 +72,7 @@ pub(crate) struct Sources {
 impl Sources {
     /// Sleeps until a source is ready, a signal arrives or `timeout` passes.
     pub(super) fn wait(&mut self, timeout: Duration) -> io::Result<()> {
+        let timeout = if self.admin.has_waiting() { timeout.min(RETRY_INTERVAL) } else { timeout };
         match self.poll.poll(&mut self.ready, Some(timeout)) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
             result => result,
@@ -83,8 +85,9 @@ impl Sources {
         registry.register(&mut SourceFd(&stream.as_raw_fd()), SOCKET, Interest::READABLE)
     }
 
-    /// Accepts admin connections, and calls `answer` for each complete request line.
-    pub(super) fn serve_admin(&mut self, mut answer: impl FnMut(&Peer, &str) -> String) {
+    /// Accepts admin connections, and calls `answer` for each complete request line, until it gives an answer.
+    pub(super) fn serve_admin(&mut self, mut answer: impl FnMut(Line<'_>) -> Option<String>) {
+        self.admin.retry(&mut answer);
         for event in &self.ready {
             match event.token() {
                 ADMIN => self.admin.accept(self.poll.registry()),

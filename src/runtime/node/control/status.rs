@@ -114,7 +114,7 @@ impl ControlThread {
             )),
             upgrade: Some(self.upgrade(now).summary()),
             slow_requests: self.monitor.slow.status(),
-            capacities: limits::status(&self.controller, load(&words.feature_level)),
+            capacities: limits::status(&self.controller),
             missing_code: self.locations.missing_code.clone(),
         })
     }

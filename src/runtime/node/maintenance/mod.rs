@@ -3,7 +3,6 @@
 pub(crate) mod backlog;
 pub(crate) mod recording;
 pub(crate) mod retention;
-pub(crate) mod run_search;
 pub(crate) mod scrub;
 pub(crate) mod snapshots;
 pub(crate) mod truncation_report;

@@ -12,7 +12,7 @@ use quorate_journal::Disk;
 use quorate_machine::service::Service;
 use quorate_machine::session::Checkpoint;
 use quorate_replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
-use quorate_replica::snapshotter::Snapshotter;
+use quorate_replica::maintenance::snapshotter::Snapshotter;
 
 /// Reads a node's records. Those that cannot be read are reported, and do not prevent a start.
 pub(crate) fn read_records(disk: &impl Disk, events: &mut EventSink) -> Records {

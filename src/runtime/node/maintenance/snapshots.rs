@@ -10,7 +10,6 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use super::backlog::{BacklogHandler, BacklogMeter, backlog};
 use super::recording::Recording;
 use super::retention::RetentionWork;
-use super::run_search::RunSearch;
 use super::scrub::ScrubWorker;
 use crate::erased::{AnyDisk, AnyService};
 use crate::node::answer::answer;
@@ -30,7 +29,7 @@ use quorate_journal::repair::scrub::trouble_in;
 use quorate_journal::snapshot::{SnapshotError, Stamp};
 use quorate_journal::space::{NoRoom, is_full};
 use quorate_replica::maintenance::progress::Progress;
-use quorate_replica::snapshotter::{SnapshotEvent, Snapshotter};
+use quorate_replica::maintenance::snapshotter::{SnapshotEvent, Snapshotter};
 use quorate_sdk::config::SnapshotSettings;
 
 /// The longest idle sleep, in nanoseconds. A snapshot request or a shutdown ends it early.
@@ -51,7 +50,7 @@ const FAILURES_MAX: u64 = 3;
 /// The number of the newest snapshot request.
 type Asked = Arc<AtomicU64>;
 /// What the thread does besides snapshots.
-type OtherWork<D> = (RetentionWork<D>, ScrubWorker<D>, Recording<D>, RunSearch<D>);
+type OtherWork<D> = (RetentionWork<D>, ScrubWorker<D>, Recording<D>);
 
 /// The maintenance thread.
 pub(crate) struct SnapshotThread {
@@ -59,7 +58,6 @@ pub(crate) struct SnapshotThread {
     retention: RetentionWork<AnyDisk>,
     scrub: ScrubWorker<AnyDisk>,
     recording: Recording<AnyDisk>,
-    run_search: RunSearch<AnyDisk>,
     ended: Arc<AtomicBool>,
     shared: Shared,
     bytes_per_second: u64,
@@ -134,7 +132,7 @@ impl SnapshotThread {
     /// from.
     pub(crate) fn new(
         machine: Snapshotter<AnyDisk, AnyService>,
-        (retention, scrub, recording, run_search): OtherWork<AnyDisk>,
+        (retention, scrub, recording): OtherWork<AnyDisk>,
         newest: Option<Stamp>,
         common: &Common,
         settings: &SnapshotSettings,
@@ -160,7 +158,6 @@ impl SnapshotThread {
             retention,
             scrub,
             recording,
-            run_search,
             ended,
             shared,
             bytes_per_second: settings.bytes_per_second,
@@ -271,7 +268,6 @@ impl SnapshotThread {
             }
             return Ok(());
         }
-        let done = done + self.run_search.step();
         if done == 0 {
             let mail = || {
                 self.asked.load(Ordering::Acquire) != asked || self.ended.load(Ordering::Acquire)

@@ -5,7 +5,6 @@
 
 use super::comparison::compare;
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
-use super::poll::{ask_peers, ask_twice};
 use crate::node::recovery::{divergence, restored_point};
 use crate::node::start::open::{Handles, Opened, boot, recovery};
 use crate::node::{NodeError, has_diverged, host};
@@ -18,8 +17,8 @@ use quorate_base::generations::Discarded;
 use quorate_base::link::Recency;
 use quorate_base::types::{NodeId, Position};
 use quorate_control::event::Event;
+use quorate_control::forced_recovery::rules::OverrideRefusal;
 use quorate_control::history::meetings::Comparison;
-use quorate_control::rejoin::{OverrideRefusal, may_give_up};
 use quorate_journal::Disk;
 use quorate_journal::recovery::{
     RecoverySettings, Taken, TruncationError, cut_and_report, give_up_all,
@@ -35,9 +34,6 @@ use quorate_journal::sync::loss::Uncounted;
 use quorate_machine::service::Service;
 use quorate_sdk::config::Settings;
 use quorate_sdk::environment::Host;
-
-#[doc(hidden)]
-pub use self::DiscardPlan as Surplus;
 
 /// The facts that an operator confirms before a discard.
 #[derive(Clone, Debug)]
@@ -94,47 +90,6 @@ impl DiscardPlan {
     }
 }
 
-/// Finds what a stopped node would discard, and checks that the group has a leader. `service` must
-/// be in its initial state. No file is changed.
-///
-/// # Errors
-/// [`ForcedRecoveryError::Refused`] if no member has a leader, or no divergence is recorded.
-pub fn look<S: Service>(
-    settings: &Settings,
-    service: S,
-    all: bool,
-) -> Result<DiscardPlan, ForcedRecoveryError> {
-    let name = service.name().to_owned();
-    let stopped = StoppedNode::inspect(settings, service)?;
-    let recovered = &stopped.opened.recovered;
-    let promised = recovered.state.leadership;
-    let own = promised.generation;
-    // Only an answer allows a discard, so it does not matter why a member gives none.
-    let members: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
-    let ask = || ask_peers(&Host, settings, &name, &stopped.list, promised, &members);
-    // Without `all`, only a node whose log has diverged may discard. It is in no leader's quorum, so
-    // its stop cannot have ended the leader that the first poll finds.
-    let said = if all { ask_twice(settings, &stopped.list, ask)? } else { ask()? };
-    let led = said.iter().filter(|(_, pre_vote)| pre_vote.hears);
-    let newest = led.map(|(node, pre_vote)| (pre_vote.recency, *node)).max();
-    let other = newest.filter(|(log, _)| own.counter > 0 && log.last.generation != own);
-    let unjoinable = other.filter(|(log, _)| !log.last.generation.outranks(own));
-    // A node that waits for a later generation has not entered it, and so has no divergence point.
-    let waits = stopped.awaited.is_some_and(|it| it.rivalry.is_some()) && other != unjoinable;
-    let all = all || own.is_abandoned() || waits;
-    let has_point = DivergencePoint::noted(&stopped.opened.disk).is_ok_and(|it| it.is_some());
-    if let Some((_, node)) = unjoinable.filter(|_| !all && !has_point) {
-        return Err(OverrideRefusal::OtherHistory(node).into());
-    }
-    let surplus = measure(settings, &stopped, all, || Ok(may_give_up(&said)?))?;
-    let is_longer = other.is_some_and(|(log, _)| log.tail.0 < recovered.tail.position);
-    let rival = newest.filter(|(log, _)| log.last.generation != recovered.last.generation);
-    let plan =
-        DiscardPlan { abandons: all && other.is_some(), is_longer: all && is_longer, ..surplus };
-    let Some((_, node)) = rival else { return Ok(plan) };
-    Ok(plan.forked(compare(settings, &stopped, node)?.as_ref()))
-}
-
 /// The least that a stopped node must discard to follow the leader that `witness` hears, whose log is
 /// `theirs`. `None` if the node only needs to be started. No file is changed.
 ///
@@ -163,7 +118,7 @@ pub fn plan_rejoin<S: Service>(
         |at| recovered.sync.log_start == Position(0) || oldest.is_some_and(|it| it <= at);
     let keeps_start =
         is_sound && point.is_some_and(|it| it.position > Position(0) && can_replay_to(it.position));
-    let plan = measure(settings, &stopped, !keeps_start, || Ok(witness))?;
+    let plan = measure(settings, &stopped, !keeps_start, witness)?;
     let is_longer = plan.all && !is_same_history && theirs.tail.0 < recovered.tail.position;
     let plan = DiscardPlan { abandons: !has_entered, is_longer, ..plan };
     if is_same_history || recovered.tail.position == Position(0) {
@@ -172,12 +127,12 @@ pub fn plan_rejoin<S: Service>(
     Ok(Some(plan.forked(compare(settings, &stopped, witness)?.as_ref())))
 }
 
-/// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
+/// Finds what `stopped` would discard. `by` is a member that is in contact with a leader.
 pub(super) fn measure(
     settings: &Settings,
     stopped: &StoppedNode,
     all: bool,
-    witness: impl FnOnce() -> Result<NodeId, ForcedRecoveryError>,
+    by: NodeId,
 ) -> Result<DiscardPlan, ForcedRecoveryError> {
     let recovered = &stopped.opened.recovered;
     let (tail, commit) = (recovered.tail, recovered.known_commit);
@@ -188,7 +143,6 @@ pub(super) fn measure(
         Some(DivergencePoint { position, bound, .. }) => (Some(position), bound),
         None => return Err(OverrideRefusal::NoParting.into()),
     };
-    let by = witness()?;
     let (at, loss) = count(
         settings,
         &stopped.opened.disk,
@@ -237,7 +191,7 @@ fn count<D: Disk>(
 /// No snapshot would remain below the divergence point.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{0}; `quorate recover --discard --all` discards the whole log, and the node then copies the log of the cluster"
+    "{0}; start this node, and run `quorate rejoin` while it runs. It then discards its whole log, and copies the log of the cluster"
 )]
 pub(super) struct NeedsAll(TruncationError);
 
@@ -246,7 +200,7 @@ fn cut_failed(error: TruncationError) -> ForcedRecoveryError {
     ForcedRecoveryError::Log(if needs_all { NeedsAll(error).into() } else { error.into() })
 }
 
-/// Discards the entries that [`look`] found. `by` names the operator.
+/// Discards the entries that [`plan_rejoin`] found. `by` names the operator.
 ///
 /// # Errors
 /// [`ForcedRecoveryError`].

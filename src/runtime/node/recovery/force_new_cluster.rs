@@ -26,8 +26,8 @@ use quorate_base::link::Recency;
 use quorate_base::types::{Commit, Generation, Leadership, NodeId, Position, Timestamp};
 use quorate_control::forced_recovery::former_voters;
 use quorate_control::forced_recovery::online::overwrite_list;
+use quorate_control::forced_recovery::rules::{OverrideRefusal, alone, next_generation};
 use quorate_control::message::PreVoteReply;
-use quorate_control::rejoin::{OverrideRefusal, alone, next_generation};
 use quorate_io::clock::{Anchor, SystemClock, wall_time};
 use quorate_io::random::random_u64;
 use quorate_journal::hot::HotLog;
@@ -36,14 +36,11 @@ use quorate_journal::state::history_notes::read_wait;
 use quorate_journal::state::node_state::{CleanMark, NODE_STATE_NAME};
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
-use quorate_replica::alone::agreed;
+use quorate_replica::cluster::designated_primary::agreed;
 use quorate_replica::cluster::history::facts;
-use quorate_replica::members::in_force;
+use quorate_replica::cluster::members::in_force;
 use quorate_sdk::config::Settings;
 use quorate_sdk::environment::Host;
-
-#[doc(hidden)]
-pub use self::ForcedRecoveryError as SurvivorError;
 
 /// The facts that an operator confirms before a forced recovery.
 #[derive(Clone, Debug)]
@@ -123,33 +120,12 @@ impl From<OverrideRefusal> for ForcedRecoveryError {
 
 /// Inspects a stopped node's log and polls the other members. `service` must be in its initial
 /// state. With `overwrite`, this log is accepted even if another member has a more recent one. No
-/// file is changed.
+/// file is changed. The operator states that the members in `down` are not running.
+///
+/// The second result describes each other history that would lose commands.
 ///
 /// # Errors
 /// [`ForcedRecoveryError::Refused`] if, for example, the group still has a quorum.
-pub fn survey<S: Service>(
-    settings: &Settings,
-    service: S,
-    overwrite: bool,
-) -> Result<Survey, ForcedRecoveryError> {
-    survey_assuming(settings, service, overwrite, &[])
-}
-
-/// As [`survey`]. The operator states that the members in `down` are not running.
-pub fn survey_assuming<S: Service>(
-    settings: &Settings,
-    service: S,
-    overwrite: bool,
-    down: &[u16],
-) -> Result<Survey, ForcedRecoveryError> {
-    survey_with_forks(settings, service, overwrite, down).map(|(found, _)| found)
-}
-
-/// As [`survey_assuming`], and describes each other history that would lose commands.
-///
-/// # Errors
-/// As for [`survey`].
-#[doc(hidden)]
 pub fn survey_with_forks<S: Service>(
     settings: &Settings,
     service: S,
@@ -176,20 +152,8 @@ pub fn survey_with_forks<S: Service>(
 }
 
 /// Starts a generation with this node as the only voter, and returns it. `by` names the operator.
-///
-/// # Errors
-/// [`ForcedRecoveryError`].
-pub fn go_on_alone<S: Service>(
-    settings: &Settings,
-    service: S,
-    survey: &Survey,
-    by: &str,
-) -> Result<Generation, ForcedRecoveryError> {
-    force_stopped(settings, service, survey, by, false)
-}
-
-/// As [`go_on_alone`]. With `overwrite`, the generation also supersedes one that the other members
-/// have forced without this node.
+/// With `overwrite`, the generation also supersedes one that the other members have forced without
+/// this node.
 pub fn force_stopped<S: Service>(
     settings: &Settings,
     service: S,
@@ -213,27 +177,7 @@ pub fn force_stopped<S: Service>(
 }
 
 /// Starts a generation on a log that has just been restored. It overwrites the other members, ranks
-/// above `highest`, and gives up what that generation holds now.
-///
-/// # Errors
-/// [`ForcedRecoveryError`].
-#[doc(hidden)]
-pub fn force_restored<S: Service>(
-    settings: &Settings,
-    service: S,
-    highest: Generation,
-    by: &str,
-) -> Result<Generation, ForcedRecoveryError> {
-    force_restored_over(
-        settings,
-        service,
-        highest,
-        &Seen::default().with_generations([highest]),
-        by,
-    )
-}
-
-/// As [`force_restored`], and gives up what all the `seen` logs hold now.
+/// above `highest`, and gives up what all the `seen` logs hold now.
 ///
 /// # Errors
 /// [`ForcedRecoveryError`].
@@ -258,17 +202,6 @@ pub fn force_restored_over<S: Service>(
 
 /// Starts a generation with this node as the only voter, if its log shows it as the designated
 /// primary of two. Returns whether it did.
-///
-/// # Errors
-/// [`ForcedRecoveryError`].
-pub fn go_on_as_agreed<S: Service>(
-    settings: &Settings,
-    service: S,
-) -> Result<bool, ForcedRecoveryError> {
-    take_over(&Host, settings, service, &Handles::new())
-}
-
-/// [`go_on_as_agreed`] in any environment.
 pub(crate) fn take_over<S: Service>(
     environment: &dyn AnyEnvironment,
     settings: &Settings,
@@ -369,8 +302,7 @@ impl StoppedNode {
         let newest = log.frames(applied, recovered.tail.position).last();
         let written = newest.map_or(state.time(), |(_, header, _)| header.timestamp());
         let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
-        let level =
-            node.levels(&level_markers(settings), &state).in_use().max(state.feature_level());
+        let level = node.levels(&level_markers(settings)).in_use().max(state.feature_level());
         let wait = read_wait(&opened.disk, opened.recovered.state.leadership);
         let awaited = wait.map_err(host("reading why the node waits"))?;
         let history = facts(&log, &state, applied);
@@ -415,11 +347,7 @@ impl StoppedNode {
         let rank = generations::chosen(settings.node.id, wall_time(), random_u64() as u32);
         let leadership = self.rules.next_leadership(above, rank);
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
-        let list = if Capability::FormerVoters.is_enabled_at(self.level) {
-            former_voters::mark(&self.list, list)
-        } else {
-            *list
-        };
+        let list = former_voters::mark(&self.list, list);
         let plan = self.history.summary().map(|own| self.rules.completed(plan, &own));
         self.append(settings, leadership, &list, plan.as_ref())?;
         events.new_cluster_forced(by, generation, entry);
@@ -449,15 +377,8 @@ impl StoppedNode {
         let leader = settings.node.id;
         let opening = Opening { leadership, leader, service_version, list, time };
         let log = (log, known_commit);
-        let ended = opening.append_planned(
-            plan,
-            log,
-            &disk,
-            &mut hot,
-            &recovery(settings),
-            &store,
-            boot()?,
-        );
+        let ended =
+            opening.append(plan, log, &disk, &mut hot, &recovery(settings), &store, boot()?);
         let directory = settings.node.data_dir.clone();
         ended.map(drop).map_err(|error| NodeError::Recovery { directory, error })
     }

@@ -127,7 +127,6 @@ impl Stopped<'_> {
             astray: node.rules.is_excluded,
             // The plan has checked these two, and they cannot change.
             always_follower: false,
-            has_marks: true,
         };
         Ok(recovery_list(&node.list, &survivor, &node.rules.counted(&said), request)?)
     }
@@ -145,7 +144,7 @@ impl Stopped<'_> {
         }
         let mut attempt = |all| -> Result<(), ForcedRecoveryError> {
             let node = self.open()?;
-            let mut surplus = measure(self.settings, &node, all, || Ok(leader))?;
+            let mut surplus = measure(self.settings, &node, all, leader)?;
             surplus.abandons = conflict == Conflict::OtherHistory;
             discard(self.settings, node, &surplus, by.unwrap_or("an overwrite"), &mut events)
         };

@@ -8,11 +8,11 @@ use super::poll::{ask_peers, ask_twice};
 use crate::node::control::cluster::membership::configured;
 use crate::node::start::open::recovery;
 use quorate_admin::recovery::silent_majority;
-use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::frame::members::MemberList;
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, Leadership, NodeId, Position};
 use quorate_control::forced_recovery::{former_voters, poll};
-use quorate_control::message::{PreVoteReply, VoterStatus};
+use quorate_control::message::PreVoteReply;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::folders;
 use quorate_journal::recovery::readable_members;
@@ -26,19 +26,6 @@ pub struct Peers {
     own: NodeId,
     list: MemberList,
     answers: Vec<(NodeId, PreVoteReply)>,
-}
-
-/// Where else a node's log exists.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Copies {
-    /// The cluster has a leader without the node.
-    Served,
-    /// It has none, but this member has the log, or one that an operator has restored.
-    At(NodeId),
-    /// No member that answers has it. These do not answer.
-    Unknown(Vec<u16>),
-    /// All members answer, and none has it.
-    Nowhere,
 }
 
 impl Peers {
@@ -104,31 +91,5 @@ impl Peers {
         let silent = among(&self.list);
         // After an earlier try, the others may not know that they have lost their votes.
         if silent.is_empty() { among(&former_voters::restored(&self.list)) } else { silent }
-    }
-
-    /// Looks for a log that reaches `end` in `generation`.
-    #[must_use]
-    pub fn copies(&self, generation: Generation, end: Position) -> Copies {
-        if self.witness().is_some() {
-            return Copies::Served;
-        }
-        let has_copy = |(_, answer): &&(NodeId, PreVoteReply)| {
-            let log = answer.recency;
-            let is_restored = answer.standing == VoterStatus::Stateless
-                && !answer.seen_leader
-                && log.tail.0 > Position(0);
-            is_restored || (log.last.generation == generation && log.tail.0 >= end)
-        };
-        if let Some((node, _)) = self.answers.iter().find(has_copy) {
-            return Copies::At(*node);
-        }
-        let silent =
-            self.list.members().map(ListedMember::node).filter(|node| self.is_silent(*node));
-        let silent: Vec<_> = silent.map(|node| node.0).collect();
-        if silent.is_empty() && !self.answers.is_empty() {
-            Copies::Nowhere
-        } else {
-            Copies::Unknown(silent)
-        }
     }
 }

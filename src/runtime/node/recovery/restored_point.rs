@@ -1,6 +1,6 @@
 //! The record that keeps a node from undoing its restore to a point by following the old cluster.
 //!
-//! `restore` leaves the line `ENTRY GENERATION…` in the data directory. A cluster that starts from the
+//! A restore leaves the line `ENTRY GENERATION…` in the data directory. A cluster that starts from the
 //! restored data opens a new generation, which the line does not list. A leader of a listed
 //! generation therefore belongs to the old cluster, and still has the later entries.
 

@@ -42,7 +42,7 @@ use quorate_machine::session::State;
 use quorate_replica::maintenance::recorder::Records;
 use quorate_replica::maintenance::skip_files::{SkipFiles, Unapplied};
 use quorate_replica::maintenance::skip_startup::ReplayFailure;
-use quorate_replica::snapshotter::Snapshotter;
+use quorate_replica::maintenance::snapshotter::Snapshotter;
 use quorate_replica::{ReplayLog, stop_in};
 use quorate_sdk::config::Settings;
 
@@ -109,6 +109,7 @@ impl Node {
         if let Err(error) = description(settings, name).record(&opened.disk) {
             front.events.host_refused(format!("cannot record the settings for backups: {error}"));
         }
+        opened.lock.keep_space_for_a_start(settings.group.segment_bytes);
         let (shared, events) = (Arc::clone(&opened.shared), handles.events.clone());
         let applied = Applied(replayed.at.before.position);
         let snapshotter = Snapshotter::new(

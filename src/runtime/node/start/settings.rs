@@ -10,7 +10,7 @@ use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::limits::TERM_STARTS_MAX;
 use quorate_base::link::Shared;
 use quorate_base::types::Nanos;
-use quorate_control::constants::Constant;
+use quorate_control::admission::Constant;
 use quorate_control::election::Mutants;
 use quorate_control::repair::Repairs;
 use quorate_io::clock::{SystemClock, wall_time};
@@ -24,8 +24,8 @@ use quorate_journal::space::LogReserve;
 use quorate_journal::state::description::Description;
 use quorate_machine::service::ServiceKind;
 use quorate_machine::session::{SessionLimits, StateLimits};
-use quorate_replica::retainer::RetainerSettings;
-use quorate_replica::snapshotter::SnapshotSettings;
+use quorate_replica::maintenance::retainer::RetainerSettings;
+use quorate_replica::maintenance::snapshotter::SnapshotSettings;
 use quorate_sdk::config::{MemberSettings, Settings};
 
 /// The initial limits of the replicated state. A log must be replayed with the limits that it began with.

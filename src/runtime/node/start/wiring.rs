@@ -43,7 +43,6 @@ use crate::node::maintenance::recording::recording;
 use crate::node::maintenance::retention::{
     RetentionHandler, RetentionWork, archive, release_below_bytes, retention,
 };
-use crate::node::maintenance::run_search::RunSearch;
 use crate::node::maintenance::scrub::{RepairHandler, scrubbing};
 use crate::node::maintenance::snapshots::SnapshotThread;
 use crate::node::threads::checked_time::CheckedTime;
@@ -79,8 +78,8 @@ use quorate_machine::session::State;
 use quorate_replica::clients::names::NameLink;
 use quorate_replica::maintenance::output_start::StartedOutput;
 use quorate_replica::maintenance::recorder::Records;
-use quorate_replica::retainer::Retainer;
-use quorate_replica::snapshotter::Snapshotter;
+use quorate_replica::maintenance::retainer::Retainer;
+use quorate_replica::maintenance::snapshotter::Snapshotter;
 use quorate_sdk::config::{EdgeSettings, Settings};
 use quorate_sdk::environment::CatchUpNet;
 use quorate_sdk::idle::Idler;
@@ -143,7 +142,7 @@ pub(crate) fn wire(
     let (identities, identity_link) =
         IdentityHandler::new(settings.group.id, registry, keys.guard.keys(), census, name_link);
     let names = NameHandler::new(name_channels, identities.directory(), state.name_summary());
-    let level_handler = LevelHandler::new(settings, state);
+    let level_handler = LevelHandler::new(settings);
     let (recording_work, recording, recorder) =
         recording(disk.clone(), records, &settings.node.data_dir);
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
@@ -165,8 +164,6 @@ pub(crate) fn wire(
         retention_parts(settings, &disk, &shared, output.store.floor(), time.clone());
     let segment_bytes = settings.group.segment_bytes;
     let control_disk = ControlDisk { disk: disk.clone(), store: Arc::clone(&store), segment_bytes };
-    let snapshot_at = newest.as_ref().map(|stamp| stamp.before.position);
-    let runs = RunSearch::new(settings, (disk.clone(), Arc::clone(&shared)), state, snapshot_at);
     let monitor = NetworkMonitor::new(settings, &*network);
     let wall = ClockMonitor::new(settings.node.id, time.clone());
     let schema = state.schema().build().map_or(&[][..], BuildSchema::json);
@@ -207,12 +204,13 @@ pub(crate) fn wire(
     let (batches, batch_writer) = slow_batches(settings, Arc::clone(&core_number), wall.reader())
         .map_err(host("starting a thread"))?;
     let observer = CoreObserver::new(sync_waker, batches, &common, &settings.threads);
+    let refresh = Arc::clone(&observer.refresh);
     let core_thread = CoreThread::new(idler, wall.reader(), observer, &common);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.allocator.1, settings, &common);
     let (keeper_thread, from_keeper) =
         SegmentAllocatorThread::new(bells.allocator.0, transfers.coming(), &common);
-    let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work, runs));
+    let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
     let subscription = settings.subscription();
@@ -277,7 +275,7 @@ pub(crate) fn wire(
             sync_failures: bounded(1),
         },
         calls: CallHandler::new(options.outlet.as_ref(), Arc::new(bells.core.1.clone())),
-        core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1) },
+        core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1), refresh },
         catch_up: transfers,
         locations,
         fix,

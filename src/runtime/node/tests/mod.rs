@@ -12,7 +12,7 @@ use super::start::settings::node_settings;
 use super::threads::group_delay;
 use quorate_base::link::{CoreRole, SharedWords};
 use quorate_base::types::{Nanos, NodeId, Position};
-use quorate_control::constants::Constant;
+use quorate_control::admission::Constant;
 use quorate_control::election::rig;
 use quorate_journal::rig::Rig;
 use quorate_journal::state::node_state::NodeState;

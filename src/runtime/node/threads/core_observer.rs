@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use super::cycle_timer::{CpuWaits, Cycles};
 use super::longest_cycle::{Cycle, LongestCycle};
+use super::refresh::Refresh;
 use super::service_watch::{SLOW_NS, ServiceWatch, Slow};
 use super::slow_batches::BatchWatch;
 use super::{Common, SyncWaker, query_shield};
@@ -15,7 +16,7 @@ use quorate_io::clock::SystemClock;
 use quorate_io::memory::reserve::Reserve;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_replica::Core;
+use quorate_replica::{Core, publish_all_counters};
 use quorate_sdk::config::ThreadSettings;
 use quorate_sdk::environment::LiveNetwork;
 
@@ -29,6 +30,7 @@ pub(crate) struct CoreObserver {
     sync_waker: SyncWaker,
     own_cycles: bool,
     pub(crate) watch: Arc<ServiceWatch>,
+    pub(crate) refresh: Arc<Refresh>,
     batches: BatchWatch,
     /// Memory for a service that allocates.
     pub(super) reserve: Option<Reserve>,
@@ -73,6 +75,7 @@ impl CoreObserver {
             sync_waker,
             own_cycles: settings.own_cycles,
             watch: Arc::default(),
+            refresh: Arc::default(),
             batches,
             reserve: None,
             shared: Arc::clone(&common.shared),
@@ -113,6 +116,7 @@ impl CoreObserver {
             timers.share_at = began.plus(COUNTERS_NS);
             self.shared.words().core_clock.store(began.0, Ordering::Relaxed);
             share(&timers.cycles, core.network(), &self.shared);
+            self.refresh.serve(began, || publish_all_counters(core));
         }
         if let Some(reserve) = &mut self.reserve
             && had_work

@@ -13,6 +13,7 @@ pub(crate) mod panic_guard;
 pub mod placement;
 mod polling;
 pub(crate) mod query_shield;
+pub(crate) mod refresh;
 pub(crate) mod run_queue;
 pub(crate) mod service_watch;
 pub(crate) mod slow_batches;

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
 
 use mio::Token;
 
 use super::{Server, candidate};
 use crate::subscription::peer::Peer;
-use quorate_base::frame::levels::Capability;
 use quorate_base::types::Nanos;
 use quorate_io::net::eviction;
 use quorate_sdk::subscription::trunk::{Branch, News, Trunk};
@@ -91,10 +89,7 @@ impl Server {
 
     /// Takes the socket of a peer that has ended, and keeps it if the peer has asked for a trunk.
     pub(super) fn adopt(&mut self, token: Token, peer: Peer, now: Nanos) {
-        // The level is 0 while the node starts. Declining then would cost a connection for each branch.
-        let level = self.shared.words().feature_level.load(Ordering::Relaxed);
-        let is_allowed = level == 0 || Capability::Trunks.is_enabled_at(level);
-        if !peer.connection.wants_trunk() || peer.trunk.is_some() || !is_allowed {
+        if !peer.connection.wants_trunk() || peer.trunk.is_some() {
             return;
         }
         let (address, trunk) = (peer.address, Trunk::accept(peer.into_socket()));

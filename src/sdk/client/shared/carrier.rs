@@ -63,8 +63,6 @@ pub(super) trait Carrier: Send {
     fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal>;
     fn ticket(&self, line: LineId) -> Option<SessionTicket>;
     fn takeover(&self, line: LineId) -> Option<&Takeover>;
-    /// Whether the log has recorded that the line took its session from an earlier client.
-    fn is_fenced(&self, line: LineId) -> bool;
     fn has_sent_takeover(&self, line: LineId) -> bool;
     /// The session's timeout, if the leader has reported it.
     fn session_timeout_ns(&self, line: LineId) -> Option<u64>;
@@ -137,10 +135,6 @@ impl Carrier for Direct {
 
     fn takeover(&self, _: LineId) -> Option<&Takeover> {
         self.host.as_ref()?.client.takeover()
-    }
-
-    fn is_fenced(&self, _: LineId) -> bool {
-        self.host.as_ref().is_some_and(|host| host.client.is_fenced())
     }
 
     fn has_sent_takeover(&self, _: LineId) -> bool {

@@ -20,7 +20,7 @@ use quorate_client::{
 };
 use quorate_io::net::udp::UdpNetwork;
 
-/// Creates [`Client`]s that share one socket and one thread. It needs feature level 4.
+/// Creates [`Client`]s that share one socket and one thread.
 ///
 /// Each has its own session, identity, queue and timeouts, and keeps working after the gateway is dropped.
 #[derive(Clone)]
@@ -165,11 +165,6 @@ impl Carrier for Multiplexed {
 
     fn takeover(&self, line: LineId) -> Option<&Takeover> {
         self.host.as_ref()?.gateway.takeover(*self.keys.get(&line)?)
-    }
-
-    fn is_fenced(&self, line: LineId) -> bool {
-        let session = self.host.as_ref().zip(self.keys.get(&line));
-        session.is_some_and(|(host, key)| host.gateway.is_fenced(*key))
     }
 
     fn has_sent_takeover(&self, line: LineId) -> bool {

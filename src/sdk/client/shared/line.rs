@@ -391,9 +391,7 @@ impl Line {
         match carrier.state(self.id) {
             Some(ClientState::Open) => {
                 // Only now, so that commands are never resent in a new session.
-                if self.config.resume.take().is_some() && !carrier.is_fenced(self.id) {
-                    exit::warn_of_unfenced_resume();
-                }
+                self.config.resume = None;
                 return Poll::Ready(());
             }
             Some(_) => {}

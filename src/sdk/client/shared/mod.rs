@@ -214,8 +214,7 @@ impl<M> Client<M> {
     }
 
     /// Returns the timeout that the cluster gave the latest session. It can differ from
-    /// [`ClientConfig::session_timeout`]. It is `None` before a session is open, and if the leader
-    /// runs a release before 0.1.4.
+    /// [`ClientConfig::session_timeout`]. It is `None` before a session is open.
     #[must_use]
     pub fn session_timeout(&self) -> Option<Duration> {
         self.link.backlog.session_timeout()

@@ -150,7 +150,7 @@ impl<T, E> Pending<T, E> {
     }
 
     /// Returns [`Refusal::TooLong`] if the request was not sent because it exceeds the cluster's size
-    /// limit, and [`Refusal::NO_DEADLINES`] if it was not sent because of its deadline. It is known once
+    /// limit. It is known once
     /// [`wait_for`](Self::wait_for) or awaiting `&mut pending` has returned the error.
     #[must_use]
     pub fn refusal(&self) -> Option<Refusal> {

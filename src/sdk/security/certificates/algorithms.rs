@@ -1,7 +1,13 @@
 //! Names the algorithms of certificates, for errors. An identifier is the content of a DER `AlgorithmIdentifier`.
 
+use x509_parser::asn1_rs::{Any, FromDer, Oid, Tag};
+
+/// A peer chooses the identifier, and printing it takes quadratic time.
+const OID_BYTES_MAX: usize = 32;
+
 pub(super) const SUPPORTED: &str = "use ECDSA on P-256 or P-384 with SHA-256 or SHA-384, Ed25519, or RSA of 2048 to 4096 bits with SHA-2";
 
+/// In the words of [`SUPPORTED`]. The library's registry has other names, and lacks most of the unsupported curves.
 const NAMES: &[(&str, &str)] = &[
     ("1.2.840.10040.4.1", "DSA"),
     ("1.2.840.10045.2.1", "ECDSA with explicit curve parameters"),
@@ -32,13 +38,32 @@ const NAMES: &[(&str, &str)] = &[
 
 /// The algorithm's name, or that of its curve.
 pub(super) fn name(identifier: &[u8]) -> String {
-    let sequence = yasna::construct_der(|writer| {
-        writer.write_sequence(|fields| fields.next().write_der(identifier));
+    let fields = core::iter::successors(Any::from_der(identifier).ok(), |(rest, _)| {
+        Any::from_der(rest).ok()
     });
-    let fields = super::x509::fields(&sequence).unwrap_or_default();
-    let Some(oid) = fields.iter().rev().find_map(|field| super::x509::oid(field)) else {
-        return "an unknown algorithm".to_owned();
-    };
+    let oids =
+        fields.filter(|(_, field)| field.tag() == Tag::Oid && field.data.len() <= OID_BYTES_MAX);
+    let Some((_, last)) = oids.last() else { return "an unknown algorithm".to_owned() };
+    let oid = Oid::new(last.data.into()).to_id_string();
     let known = NAMES.iter().find(|(known, _)| *known == oid);
     known.map_or_else(|| format!("OID {oid:.64}"), |(_, name)| (*name).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::alg_id;
+
+    use super::*;
+
+    #[test]
+    fn algorithm_is_named_by_its_curve_and_by_no_other_parameter() {
+        assert_eq!(name(&alg_id::ECDSA_P521), "P-521");
+        assert_eq!(name(&alg_id::RSA_PKCS1_SHA256), "RSA with SHA-256");
+        assert_eq!(name(&alg_id::RSA_PSS_SHA256), "RSA-PSS");
+        assert_eq!(name(b"\x06\x02\x2A\x03"), "OID 1.2.3");
+        let long = [&[0x06, 100][..], &[0xFF; 100]].concat();
+        for malformed in [&b""[..], b"\x06\x09\x2A", b"\x05\0", &long] {
+            assert_eq!(name(malformed), "an unknown algorithm");
+        }
+    }
 }

@@ -12,7 +12,6 @@ pub mod counterparty;
 #[cfg(feature = "fix")]
 pub mod dialled;
 mod issuers;
-pub mod members;
 mod names;
 pub mod renewal;
 #[cfg(feature = "main")]

@@ -11,10 +11,10 @@ use super::stories::Story;
 use super::{Campaign, Checked, MEETING_NS, MS, checks};
 use crate::check::Violation;
 use crate::world::plan::Plan;
-use quorate_base::frame::levels::{LEVEL_7, NEWEST_LEVEL};
+use quorate_base::frame::levels::{LEVEL_9, NEWEST_LEVEL};
 use quorate_base::types::Nanos;
-use quorate_control::changes::MembershipChange;
 use quorate_control::history::next_step::{Advice, NextStep, Recover};
+use quorate_control::membership::changes::MembershipChange;
 
 /// How often the operator asks each node before the run has failed.
 const ROUNDS_MAX: usize = 30;
@@ -100,13 +100,7 @@ impl Plan {
     pub(crate) fn first_release_level(&self) -> Option<u64> {
         let upgrades =
             matches!(Disaster::of(self), Disaster::RestoreBeforeUpgrade | Disaster::UpgradeTwice);
-        let has_story = self.uses(crate::features::Feature::Histories) && Story::of(self).is_some();
-        let is_old = if has_story {
-            self.has_older_rule()
-        } else {
-            upgrades && self.advised_shape().is_some()
-        };
-        is_old.then_some(LEVEL_7)
+        (upgrades && self.advised_shape().is_some()).then_some(LEVEL_9)
     }
 }
 

@@ -5,7 +5,7 @@ use super::{Campaign, Checked, MEETING_NS, MS};
 use crate::check::Violation;
 use crate::host::machine::Part;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::MembershipChange;
+use quorate_control::membership::changes::MembershipChange;
 
 type Reached = Result<&'static str, Violation>;
 

@@ -1,7 +1,7 @@
 //! An operator who issues the commands of recovery in any order, replaces disks, and never waits for a
 //! node to catch up. At the end the operator does what the nodes advise, which must be enough.
 //!
-//! `set-aside` is a new disk here, without its safeguards.
+//! Data that is set aside is a new disk here, without the safeguards of `rejoin`.
 
 use super::advised::Shape;
 use super::losses::{Consent, Losses};
@@ -12,11 +12,11 @@ use crate::host::machine::{Alone, GROUP, Part};
 use quorate_base::frame::history::Seen;
 use quorate_base::generations::RestoredPoint;
 use quorate_base::types::{Generation, Nanos, Sequence};
-use quorate_control::changes::MembershipChange;
 use quorate_control::controller::{Advice, Controller};
 use quorate_control::forced_recovery::online::Request;
 use quorate_control::forced_recovery::rules::next_generation;
 use quorate_control::history::next_step::NextStep;
+use quorate_control::membership::changes::MembershipChange;
 use quorate_control::message::{PreVoteReply, VoterStatus};
 use quorate_journal::backup::{Restoring, restore};
 use quorate_journal::storage::memory_disk::MemoryDisk;
@@ -207,7 +207,7 @@ impl Campaign {
         self.world.start(node)
     }
 
-    /// `restore`, with or without a point, and with or without new disks for the other nodes.
+    /// A restore that forces no generation, with or without a point, and with or without new disks for the other nodes.
     fn restore_one(&mut self, node: usize, backup: &Backup) -> Checked {
         self.note(&format!("restore on node {node}"));
         let ended = [checks::entered(&self.world.machines[node]).unwrap_or_default(); 3];

@@ -1,5 +1,5 @@
-//! The operator runs `recover` and `recover --discard --all` on a stopped node. Each command first polls the
-//! other members over the simulated network.
+//! The operator runs `recover` on a stopped node, or discards its whole log as `rejoin` can.
+//! Each command first polls the other members over the simulated network.
 //!
 //! # Invariants
 //!
@@ -19,7 +19,6 @@ use quorate_base::frame::members::ListedMember;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::datagram::Datagram;
 use quorate_control::forced_recovery::poll::{Poll, second_poll_after};
-use quorate_control::forced_recovery::rules::may_give_up;
 use quorate_control::history::meetings::Comparison;
 use quorate_control::history::statement::Statement;
 use quorate_control::message::{PreVoteReply, is_ours};
@@ -79,7 +78,7 @@ impl Campaign {
             polled = again;
         }
         let (found, said) = polled;
-        if may_give_up(&said).is_err() {
+        if !said.iter().any(|(_, pre_vote)| pre_vote.hears) {
             return Ok(());
         }
         if has_served {

@@ -43,13 +43,6 @@ pub(super) enum Story {
     ReplacedHostsBoot,
 }
 
-impl Plan {
-    /// Whether a story plays below feature level 8, where activity decides between two histories.
-    pub(super) fn has_older_rule(&self) -> bool {
-        self.chance("history-older-rule", 10)
-    }
-}
-
 impl Story {
     const ALL: [Self; 13] = [
         Self::OldSideReturns,
@@ -68,8 +61,7 @@ impl Story {
     ];
 
     pub(super) fn of(plan: &Plan) -> Option<Self> {
-        let stories = if plan.has_older_rule() { &[Self::OldSideReturns][..] } else { &Self::ALL };
-        plan.chance("history-has-story", 50).then(|| plan.pick("history-story", stories))
+        plan.chance("history-has-story", 50).then(|| plan.pick("history-story", &Self::ALL))
     }
 
     /// `drawn` decides for a story that works with and without sites.

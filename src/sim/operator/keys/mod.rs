@@ -285,8 +285,7 @@ pub(super) fn check_holder_is_named(
     lost: NodeId,
 ) -> Result<(), Violation> {
     let controller = &world.process(leader).controller;
-    // Below the level at which key files keep track of them, nothing is promised.
-    let Some(removed) = tracked_removals(controller) else { return Ok(()) };
+    let removed = removed(controller);
     // The leader that added the host has the record, and the operator's commands ask every member.
     let is_named = |node| world.key_file(node).custody().holders(removed).contains(lost);
     if world.plan.uses(Feature::KeyRotation) && !(0..world.plan.nodes).any(is_named) {

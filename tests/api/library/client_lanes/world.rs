@@ -7,11 +7,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use quorate::client::{Client, ClientSettings, Outcome, Request};
 use quorate::limits::{COMMAND_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
-use quorate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestKind};
+use quorate::stream::channel::loans::Lent;
+use quorate::stream::channel::message::{
+    self, ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestKind,
+};
+use quorate::stream::channel::packed::Commands;
 use quorate::stream::prng::split_mix;
 use quorate::stream::transport::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, RefuseBody, RefuseReason,
-    WelcomeBody, parse,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_LANE, HelloBody, RefuseBody,
+    RefuseReason, WelcomeBody, parse,
 };
 use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{ChannelError, ChannelIndex, ChannelTable, ChannelTableSettings};
@@ -261,7 +265,8 @@ impl World {
             let to = Destination::Address(from);
             if received.flags & FLAG_LANE != 0 {
                 let lane = &body[..size_of::<ChannelHeader>().min(body.len())];
-                if let Err(error) = host.lanes.on_datagram(now, from, received, kind, body) {
+                if let Err(error) = host.lanes.receive(now, from, received, kind, body, &Lent::NONE)
+                {
                     host.errors.push(error);
                     if matches!(error, ChannelError::UnknownSession { .. }) {
                         let mut header = header(DatagramKind::Refuse);
@@ -294,7 +299,9 @@ impl World {
                         command_bytes_max: (COMMAND_BYTES_MAX as u32).into(),
                         in_flight_max: (SESSION_IN_FLIGHT_MAX as u32).into(),
                     };
-                    host.network.send(to, &header(DatagramKind::Welcome), &[], welcome.as_bytes());
+                    let mut header = header(DatagramKind::Welcome);
+                    header.flags = FLAG_DEADLINES;
+                    host.network.send(to, &header, &[], welcome.as_bytes());
                 }
             }
         }
@@ -308,17 +315,44 @@ impl World {
             }
         }
         let header = header(DatagramKind::Data);
-        while host.lanes.transmit(now, &mut host.network, &header, 64) > 0 {}
+        while host.lanes.transmit_due(now, &mut host.network, &header, &Lent::NONE, 64, |_| ()) > 0
+        {
+        }
     }
 }
 
 /// Takes the message at the front of a lane; false if there is no room for its answer.
 fn take(host: &mut Host, table: &mut Table, now: Nanos, lane: ChannelIndex) -> bool {
     let id = host.lanes.end(lane).session().0;
-    let message = host.lanes.message(lane).expect("clients keep the protocol");
+    let message =
+        host.lanes.end(lane).message(host.lanes.pools()[0]).expect("clients keep the protocol");
     let message = message.expect("a ready lane has a message");
     let header = message.request();
     let number = header.client_sequence().0;
+    if header.decode() == message::Request::Packed {
+        let commands = Commands::new(&header, message.payload).map(|command| {
+            let mut bytes = vec![0; command.len()];
+            command.copy_to(&mut bytes);
+            bytes
+        });
+        let commands: Vec<_> = commands.collect();
+        let through = header.received_through().0;
+        for (number, command) in (number..).zip(&commands) {
+            let (answer, reply) = if host.turn_away > 0 {
+                host.turn_away -= 1;
+                let number = ClientSequence(number);
+                (AnswerHeader::new(AnswerKind::BackPressure, number, Sequence(0)), vec![])
+            } else {
+                table.command(id, number, through, command)
+            };
+            // The run is then taken again, and the client ignores the repeated answers.
+            if host.lanes.answer(lane, answer, &[&reply]).is_err() {
+                return false;
+            }
+        }
+        host.lanes.consume_front(now, lane, &Lent::NONE);
+        return true;
+    }
     let known = header.kind() != Some(RequestKind::Query)
         && table.sessions.get(&id).is_some_and(|entry| number <= entry.last);
     let mut payload = vec![0; if known { 0 } else { message.payload.len() }];
@@ -342,18 +376,18 @@ fn take(host: &mut Host, table: &mut Table, now: Nanos, lane: ChannelIndex) -> b
         }
         RequestKind::Close => {
             table.sessions.remove(&id);
-            host.lanes.consume(now, lane);
+            host.lanes.consume_front(now, lane, &Lent::NONE);
             return true;
         }
         RequestKind::KeepAlive => {
-            host.lanes.consume(now, lane);
+            host.lanes.consume_front(now, lane, &Lent::NONE);
             return true;
         }
     };
     if host.lanes.answer(lane, answer, &[&reply]).is_err() {
         return false;
     }
-    host.lanes.consume(now, lane);
+    host.lanes.consume_front(now, lane, &Lent::NONE);
     true
 }
 

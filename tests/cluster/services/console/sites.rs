@@ -9,6 +9,7 @@ use crate::services::forced::{commit, succeeds};
 
 #[test]
 fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
+    crate::group::allow_forked_histories();
     let sites = ["members.0.site=london", "members.1.site=paris", "threads.idle=park"];
     let mut group = Group::found(2, "echo", &[STEADY, &sites].concat());
     let Some(browser) = Browser::start(group.free_address()) else { return };

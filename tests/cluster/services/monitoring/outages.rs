@@ -82,6 +82,7 @@ fn replaying_node_is_alive_and_reports_its_progress() {
 
 #[test]
 fn node_stays_alive_during_an_internal_restart() {
+    crate::group::allow_forked_histories();
     let (mut group, addresses) = start(2, STEADY);
     group.kill(1);
     wait_for_metric(&addresses[0], "quorate_has_quorum", equals(0));
@@ -110,6 +111,7 @@ fn mounted(image: &Path, directory: &Path, program: &str) -> Command {
 
 #[test]
 fn hung_disk_shows_in_metrics_and_probes() {
+    crate::group::allow_errors!(DISK_FULL);
     if !["unshare", "mkfs.ext4", "fsfreeze"].into_iter().all(installed) {
         return;
     }

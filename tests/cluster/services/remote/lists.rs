@@ -63,7 +63,7 @@ fn unusable_nodes_are_skipped_but_a_change_goes_to_only_one() {
         assert!(err(&output).contains(first), "{output:?}");
     }
     assert_eq!(lab.group.events_with(0, "Q-1140"), 3);
-    assert!(done(&run(&lab, &skipping[0], "stop --group")).contains("stopped"));
+    assert!(done(&run(&lab, &skipping[0], "stop --cluster")).contains("stopped"));
 }
 
 #[test]

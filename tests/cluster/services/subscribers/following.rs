@@ -116,7 +116,7 @@ fn command_line_reads_streams_and_the_log_remotely() {
 
     let local = feed.stdout(0, "tail --no-follow --json --from 2");
     assert!(local.contains("\"bytes\":200024"));
-    assert!(local == feed.stdout(0, "tail --no-follow --json --from 2 --remote"));
+    assert!(local == feed.stdout(0, "tail --no-follow --json --from 2 --network"));
     let elsewhere = "tail --no-follow --json --from 2 --set node.data_dir=/nonexistent/node";
     assert!(local == feed.stdout(0, elsewhere));
 

@@ -42,6 +42,7 @@ fn purged_history_comes_from_another_node_or_gives_the_oldest_number() {
 
 #[test]
 fn a_subscription_from_the_oldest_message_does_not_skip_a_hole_that_is_being_filled() {
+    crate::group::allow_errors!(OUTPUT_CORRUPT);
     let trim = ["retention.size_bytes=262144"];
     let mut feed = Feed::start(3, &[SMALL, &trim].concat());
     let mut caller = feed.group.client("publisher");
@@ -105,6 +106,7 @@ fn oldest_message_follows_the_gap_of_an_absence_longer_than_retention() {
 
 #[test]
 fn stale_node_serves_nobody_who_may_know_of_a_later_history() {
+    crate::group::allow_forked_histories();
     let mut feed = Feed::start(3, STEADY);
     publish(&mut feed.group.client("publisher"), 1..=10, 8);
     feed.group.settle();
@@ -127,6 +129,7 @@ fn stale_node_serves_nobody_who_may_know_of_a_later_history() {
 
 #[test]
 fn resuming_past_a_forced_recovery_is_refused() {
+    crate::group::allow_forked_histories();
     let mut feed = Feed::start(3, STEADY);
     let [_, user, password] = feed.issue("alice");
     let mut caller = feed.group.client("publisher");
@@ -153,7 +156,7 @@ fn resuming_past_a_forced_recovery_is_refused() {
     expect(&mut feed.subscriber(2, 16).in_generation(generation), 16..=30, 9);
     let error = feed.refusal(2, "subscribe --stream commands --from 16");
     assert!(error.contains(&format!("--from 11 --generation {generation}")), "{error}");
-    let error = feed.refusal(2, &format!("tail --remote --from {lost_entry}"));
+    let error = feed.refusal(2, &format!("tail --network --from {lost_entry}"));
     assert!(error.contains("a forced recovery cut"), "{error}");
     let answer = rest(feed.connect(2, &login(&user, &password, "commands", 12)));
     assert!(answer.contains("cut last=10") && answer.ends_with("JS"), "{answer}");

@@ -117,6 +117,7 @@ fn tail_lost_by_a_single_node_cuts_every_kind_of_subscriber() {
 
 #[test]
 fn position_detects_a_rollback_that_the_node_cannot_see() {
+    crate::group::allow_errors!(DATA_ROLLED_BACK);
     let mut feed = Feed::start(1, &[]);
     let image = feed.group.path().join("image");
     publish(&mut feed.group.client("publisher"), 1..=3, 8);
@@ -137,6 +138,7 @@ fn position_detects_a_rollback_that_the_node_cannot_see() {
 
 #[test]
 fn recovery_on_a_deposed_leader_cuts_before_its_uncommitted_entries() {
+    crate::group::allow_forked_histories();
     let mut feed = Feed::start(3, &[]);
     feed.group.lead(0);
     let mut caller = feed.group.client("publisher");

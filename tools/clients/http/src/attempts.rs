@@ -44,7 +44,7 @@ impl Failure {
                 let detail = "the session has applied another command under this number";
                 return Kind::OtherCommand.because(detail).into();
             }
-            (_, _, Some(Refusal::NO_DEADLINES)) | (_, Some(Obstacle::NeedsUpgrade), _) => {
+            (_, Some(Obstacle::NeedsUpgrade), _) => {
                 Kind::Unsupported
             }
             (_, _, Some(Refusal::TooLong { .. })) => Kind::TooLong,
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(kind(Some(Obstacle::BadCredential), None), Some(Kind::Revoked));
         assert_eq!(kind(Some(Obstacle::SessionsFull), None), Some(Kind::Limit));
         assert_eq!(kind(Some(Obstacle::NoSpace), None), None);
-        assert_eq!(kind(None, Some(Refusal::NO_DEADLINES)), Some(Kind::Unsupported));
+        assert_eq!(kind(Some(Obstacle::NeedsUpgrade), None), Some(Kind::Unsupported));
         let too_long = Refusal::TooLong { bytes: 2, bytes_max: 1 };
         assert_eq!(kind(None, Some(too_long)), Some(Kind::TooLong));
         assert!(matches!(Failure::of(&ClientError::Replaced, None, None), Failure::Unknown));

@@ -60,7 +60,7 @@ impl Caller {
     fn with_token(gateway: &Gateway, token: &str) -> Result<Self, Problem> {
         let token = Unverified::parse(token)?;
         let (identity, key) = gateway.directory.find(token.name).ok_or(TokenError::Signature)?;
-        Ok(Self { identity, grant: token.verify(&token::key(&key), token::now())? })
+        Ok(Self { identity, grant: token.verify(&key, token::now())? })
     }
 }
 

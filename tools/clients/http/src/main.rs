@@ -18,6 +18,7 @@ mod body;
 mod call;
 mod directory;
 mod gateway;
+mod hs256;
 mod identity;
 mod metrics;
 mod openapi;
@@ -62,7 +63,7 @@ fn main() -> ExitCode {
 fn print_token(options: &TokenOptions) -> Result<(), Fatal> {
     let credential = Credential::load(&options.credential)?;
     let claims = token::Claims::new(credential.name(), options.valid_for, options.streams_only);
-    let token = claims.sign(&token::key(&credential.http_token_key()));
+    let token = claims.sign(&credential.http_token_key());
     Ok(writeln!(std::io::stdout(), "{token}")?)
 }
 

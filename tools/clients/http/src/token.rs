@@ -2,26 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation, dangerous};
 use quorate_base::frame::output::IdentityName;
-use ring::hmac;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Number;
 
+use crate::hs256;
 use crate::problem::{Kind, Problem};
-
-const HEADER: &str = r#"{"alg":"HS256","typ":"JWT"}"#;
-
-pub fn key(bytes: &[u8; 32]) -> hmac::Key {
-    hmac::Key::new(hmac::HMAC_SHA256, bytes)
-}
-
-#[derive(Deserialize)]
-struct Header {
-    alg: String,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -48,14 +35,16 @@ impl Claims {
         Self { sub: name.to_string(), exp: exp.into(), nbf: None, scope }
     }
 
-    pub fn sign(&self, key: &hmac::Key) -> String {
-        sign(HEADER, &serde_json::to_string(self).expect("the claims are text and numbers"), key)
+    pub fn sign(&self, key: &[u8; 32]) -> String {
+        sign(self, key)
     }
 }
 
-fn sign(header: &str, claims: &str, key: &hmac::Key) -> String {
-    let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
-    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(hmac::sign(key, signed.as_bytes())))
+fn sign(claims: &impl Serialize, key: &[u8; 32]) -> String {
+    hs256::install();
+    let key = EncodingKey::from_secret(key).expect("the key is long enough");
+    jsonwebtoken::encode(&Header::new(Algorithm::HS256), claims, &key)
+        .expect("the claims are text and numbers")
 }
 
 /// The time since 1970.
@@ -100,25 +89,27 @@ pub struct Unverified<'a> {
     /// The identity that it claims.
     pub name: IdentityName,
     claims: Claims,
-    signed: &'a str,
-    signature: Vec<u8>,
+    token: &'a str,
 }
 
 impl<'a> Unverified<'a> {
     pub fn parse(token: &'a str) -> Result<Self, TokenError> {
-        let parse = || {
-            let (signed, signature) = token.rsplit_once('.')?;
-            let (header, claims) = signed.split_once('.')?;
-            decode::<Header>(header).filter(|header| header.alg == "HS256")?;
-            let claims: Claims = decode(claims)?;
-            let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-            Some(Self { name: claims.sub.parse().ok()?, claims, signed, signature })
-        };
-        parse().ok_or(TokenError::Malformed)
+        let parsed = dangerous::insecure_decode::<Claims>(token).ok();
+        let parsed = parsed.filter(|parsed| parsed.header.alg == Algorithm::HS256);
+        let claims = parsed.ok_or(TokenError::Malformed)?.claims;
+        let name = claims.sub.parse().map_err(|_| TokenError::Malformed)?;
+        Ok(Self { name, claims, token })
     }
 
-    pub fn verify(&self, key: &hmac::Key, now: Duration) -> Result<Grant, TokenError> {
-        hmac::verify(key, self.signed.as_bytes(), &self.signature)
+    pub fn verify(&self, key: &[u8; 32], now: Duration) -> Result<Grant, TokenError> {
+        hs256::install();
+        let mut validation = Validation::new(Algorithm::HS256);
+        // The library rounds times to seconds, so they are compared below.
+        validation.required_spec_claims.clear();
+        validation.validate_exp = false;
+        validation.validate_aud = false;
+        DecodingKey::from_secret(key)
+            .and_then(|key| jsonwebtoken::decode::<Claims>(self.token, &key, &validation))
             .map_err(|_| TokenError::Signature)?;
         let from_now = |time: &Number| time.as_f64().unwrap_or(0.0) - now.as_secs_f64();
         if self.claims.nbf.as_ref().is_some_and(|start| from_now(start) > 0.0) {
@@ -135,20 +126,20 @@ impl<'a> Unverified<'a> {
     }
 }
 
-fn decode<T: DeserializeOwned>(part: &str) -> Option<T> {
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn check(token: &str) -> Result<Grant, TokenError> {
-        Unverified::parse(token)?.verify(&key(&[7; 32]), Duration::from_secs(1000))
+        Unverified::parse(token)?.verify(&[7; 32], Duration::from_secs(1000))
+    }
+
+    fn signed(claims: &str, key: &[u8; 32]) -> String {
+        sign(&claims.parse::<serde_json::Value>().expect("JSON"), key)
     }
 
     fn check_claims(claims: &str) -> Result<Grant, TokenError> {
-        check(&sign(HEADER, claims, &key(&[7; 32])))
+        check(&signed(claims, &[7; 32]))
     }
 
     /// The token is from Python's `hmac` and `base64`.
@@ -158,6 +149,13 @@ mod tests {
                      yZWFtcyJ9.ws6womMg-H1t0FsGylc0-T4TzYoiAJ_DkoS7NReOgz0";
         let valid_for = Duration::from_millis(500);
         assert_eq!(check(token), Ok(Grant { is_streams_only: true, valid_for }));
+    }
+
+    #[test]
+    fn other_claims_are_ignored() {
+        let claims = r#"{"sub":"a","exp":1000.25,"aud":["web"],"iss":7,"iat":"now","x":{}}"#;
+        let valid_for = Duration::from_millis(250);
+        assert_eq!(check_claims(claims), Ok(Grant { is_streams_only: false, valid_for }));
     }
 
     #[test]
@@ -172,11 +170,19 @@ mod tests {
     #[test]
     fn token_with_another_key_algorithm_or_scope_is_refused() {
         let claims = r#"{"sub":"a","exp":2000}"#;
-        assert_eq!(check(&sign(HEADER, claims, &key(&[8; 32]))), Err(TokenError::Signature));
-        let unsigned = sign(r#"{"alg":"none"}"#, claims, &key(&[7; 32]));
-        assert_eq!(check(&unsigned), Err(TokenError::Malformed));
+        assert_eq!(check(&signed(claims, &[8; 32])), Err(TokenError::Signature));
+        let valid = signed(claims, &[7; 32]);
+        let (_, rest) = valid.split_once('.').expect("a header");
+        // The algorithms `none` and `HS384`.
+        for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJIUzM4NCJ9"] {
+            assert_eq!(check(&format!("{header}.{rest}")), Err(TokenError::Malformed));
+        }
+        let (unsigned, _) = valid.rsplit_once('.').expect("a signature");
+        assert_eq!(check(&format!("{unsigned}.")), Err(TokenError::Signature));
         for wrong in [
             r#"{"sub":"a"}"#,
+            r#"{"sub":"a","exp":"2000"}"#,
+            r#"{"sub":"a","exp":2000,"nbf":"1001"}"#,
             r#"{"sub":"../a","exp":2000}"#,
             r#"{"sub":"a","exp":2000,"scope":"read"}"#,
         ] {

@@ -41,7 +41,7 @@ pub struct DriveArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) credential: Option<PathBuf>,
     /// Commands per second, measured in this order
-    #[arg(long, alias = "rate", value_delimiter = ',', default_values_t = [1_000])]
+    #[arg(long, value_delimiter = ',', default_values_t = [1_000])]
     pub(super) rates: Vec<u64>,
     /// Seconds to measure each rate [default: 10, or the whole replay]
     #[arg(long)]

@@ -65,11 +65,6 @@ enum Format {
 #[derive(Clone, Copy)]
 pub enum Syntax {
     Service(Codec),
-    /// Up to release 0.1.4, `quorate-bench drive` sent each line as it was. Such inputs still work.
-    ServiceOrBytes {
-        codec: Codec,
-        allows_rejections: bool,
-    },
     Fix,
     Ouch,
     Hex,
@@ -122,7 +117,7 @@ impl CommandArgs {
     ) -> Result<Commands, Failure> {
         let text = read_text(path).map_err(|why| Failure::usage(why).at(path))?;
         let syntax = match self.format {
-            Format::Text if !text.trim_ascii().is_empty() => syntax()?.settle(path, &text),
+            Format::Text if !text.trim_ascii().is_empty() => syntax()?,
             Format::Book => Syntax::Service(Codec::BuiltIn(ServiceKind::Book)),
             Format::Text | Format::Hex => Syntax::Hex,
         };
@@ -314,29 +309,6 @@ fn read_text(path: &Path) -> Result<Vec<u8>, Box<dyn Error>> {
 }
 
 impl Syntax {
-    /// Decides whether `text` is in the service's text form, or holds the commands' bytes.
-    fn settle(self, path: &Path, text: &[u8]) -> Self {
-        let Self::ServiceOrBytes { codec, allows_rejections } = self else { return self };
-        let bytes = Self::Service(Codec::BuiltIn(ServiceKind::Echo));
-        if codec.is_assumed() || is_binary(text) {
-            return bytes;
-        }
-        let mut lines = text.split(|byte| *byte == b'\n').filter(|it| !it.trim_ascii().is_empty());
-        let are_commands = codec
-            .schema()
-            .is_some_and(|schema| lines.all(|line| schema.decode(&schema.command, line).is_ok()));
-        // A mistake in JSON must remain an error, or the run would measure rejections.
-        let is_json = matches!(text.trim_ascii_start(), [b'{' | b'[' | b'"', ..]);
-        let may_be_bytes = are_commands || (allows_rejections && !is_json);
-        let mut numbers = Numbers::new(1, text, 0, 1);
-        if may_be_bytes && let Err(why) = Self::Service(codec).encode(path, &numbers.fill(text, 1))
-        {
-            complain(&format_args!("warning: {why}\nsending each line as the bytes of a command"));
-            return bytes;
-        }
-        Self::Service(codec)
-    }
-
     fn encode(self, path: &Path, text: &[u8]) -> Encoded {
         if let Self::Service(service) = self
             && (service.is_book() || service.has_text_form())
@@ -360,7 +332,7 @@ impl Syntax {
 
     fn encode_line(self, line: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
         limited(match self {
-            Self::Service(_) | Self::ServiceOrBytes { .. } => line.to_vec(),
+            Self::Service(_) => line.to_vec(),
             Self::Fix => fix_session::encode(line)?,
             Self::Ouch => nasdaq::encode(str::from_utf8(line)?)?,
             Self::Hex => {

@@ -110,9 +110,6 @@ impl Link for Session {
             self.udp.client.send_before(command, deadline)
         };
         match sent {
-            Err(refusal @ Refusal::NO_DEADLINES) => {
-                Err(Failure::usage(format!("--max-age: {refusal}")))
-            }
             Err(refusal @ Refusal::TooLong { .. }) => {
                 Err(Failure::usage(format!("{refusal} (group.command_bytes_max)")))
             }

@@ -32,7 +32,7 @@ use crate::failure::Failure;
 use crate::leader_schema::{check_leader, of_leader, service_of_leader};
 use crate::log::coverage::LateStart;
 use crate::log::printer::Printer;
-use crate::program::{NAME, OWN_CODEC};
+use crate::program::OWN_CODEC;
 
 /// The default counter starts at the time in microseconds, modulo this. It then fits an OUCH token.
 const FIRST_ID_MODULUS: u128 = 1_000_000_000_000;
@@ -99,11 +99,7 @@ pub(super) fn connect(
     let mut known = None;
     let mut codec =
         || known.map_or_else(|| ask_codec(config, stop), Ok).inspect(|it| known = Some(*it));
-    let syntax = |codec| match NAME.get() {
-        Some(_) => Syntax::Service(codec),
-        None => Syntax::ServiceOrBytes { codec, allows_rejections: args.allow_rejections },
-    };
-    let commands = args.commands.load(&mut || codec().map(syntax), counter)?;
+    let commands = args.commands.load(&mut || codec().map(Syntax::Service), counter)?;
     let mut generator = Generator::new(commands, config.timeout);
     (0..args.sessions).try_for_each(|_| generator.open(config, codec()?, stop))?;
     Ok((generator, tallies, None))

@@ -454,7 +454,7 @@ impl Tracer<'_> {
         if waits.is_empty() && collected.nodes > 0 && collected.overwritten.is_empty() {
             let nodes = counted(collected.nodes, "node");
             let text = format!(
-                "none of 1 ms or more is recorded on the {nodes} read; only the term's leader records waits, from release 0.1.5 (see --remote)"
+                "none of 1 ms or more is recorded on the {nodes} read; only the term's leader records waits (see --remote)"
             );
             waits.push(Event::new("no wait", json!({ "text": text })));
         }

@@ -9,7 +9,7 @@ const STEPS: usize = 7;
 const BAD_BUILD_RETURNS: &str = "the printed roll-back installs a build that the node had given up";
 const HALTED_BUILD_RETURNS: &str = "a start runs a build that has halted";
 
-/// A rule of release 0.1.6.
+/// A planted fault, which the search must find.
 #[derive(Clone, Copy, PartialEq)]
 enum Flaw {
     InstallKeepsOutgoing,

@@ -33,7 +33,7 @@ pub(super) fn choose(
         // After an interrupted command, that node may run the new build without having led.
         let has_it = check.same_build && changing().any(|other| other.next == check.running);
         let leads = table.leader == Some(*node);
-        let fits = left.contains(node) && may_lead(row) && check.forwards;
+        let fits = left.contains(node) && may_lead(row);
         let key = (!has_it, leads != has_it, Reverse(row.priority), *node == table.node);
         (fits && (has_it || !check.same_build)).then_some((key, *node))
     };
@@ -101,7 +101,7 @@ impl Restart<'_> {
             if instance(now).is_some() && instance(now) != instance(tested) {
                 return Err("its process has ended; see its events and its journal".to_owned());
             }
-            if let Some(problem) = unsynced(&table, now) {
+            if let Some(problem) = unsynced(now) {
                 why = problem;
             } else if committed_at.is_some() {
                 if has_lasted && now.restart.as_ref().is_some_and(|it| !it.on_trial) {
@@ -113,7 +113,6 @@ impl Restart<'_> {
                 transfer_at = Instant::now() + TRANSFER_INTERVAL;
                 let request = Request::Transfer(NodeId(now.node));
                 why = match self.target.admin().reply::<Accepted>(&request, Route::Leader) {
-                    // The table of release 0.1.5 does not show this.
                     Ok(Err(Refusal::AlwaysFollows(_))) => {
                         return Ok(false);
                     }

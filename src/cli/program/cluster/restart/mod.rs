@@ -4,6 +4,7 @@
 //! also passes its requests on to the others. After an interruption, it is simply run again.
 
 mod first_leader;
+mod releases;
 mod roll_back;
 mod rows;
 
@@ -55,6 +56,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// the first node before a second one takes it.
 ///
 /// Exits with 1 if a check fails, if a restart would cost the quorum, or if a node does not come back.
+/// It also refuses a cluster below feature level 9, and members of a release before 0.1.8.
 #[derive(clap::Args)]
 #[allow(clippy::struct_excessive_bools)] // independent flags
 pub(crate) struct Args {
@@ -103,7 +105,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     if args.roll_back {
         return roll_back::run(&restart);
     }
-    let mut left = restart.involved(&restart.table()?)?;
+    let mut left = restart.involved(&releases::first_table(&restart)?)?;
     let mut done = Vec::new();
     if let Err(failure) = restart.all(&mut left, &mut done) {
         return Err(failure.hint(format_args!(
@@ -185,16 +187,11 @@ impl Restart<'_> {
     fn all(&self, left: &mut Vec<u16>, done: &mut Vec<u16>) -> Result<(), Failure> {
         // Every file is checked before the first node stops.
         let table = self.settled(left, false)?;
+        releases::check(self, &table)?;
         let checked_at = Instant::now();
-        let mut last = None;
         let mut checks = Vec::new();
         for row in table.members.iter().filter(|row| left.contains(&row.node)) {
-            let check = self.check(row)?;
-            checks.push((row.node, check));
-            // After a rollback to 0.1.3, the node that is asked could not pass on a request.
-            if !check.forwards && row.node == table.node {
-                last = Some(row.node);
-            }
+            checks.push((row.node, self.check(row)?));
         }
         for node in without_install(&checks, false) {
             let restart = row(&table, node)?.restart.as_ref();
@@ -212,7 +209,7 @@ impl Restart<'_> {
         loop {
             let table = self.settled(left, false)?;
             let first = first_leader::choose(&table, &checks, &may_prove);
-            let Some(node) = first.or_else(|| next(&table, left, last)) else { return Ok(()) };
+            let Some(node) = first.or_else(|| next(&table, left)) else { return Ok(()) };
             may_prove.retain(|other| *other != node);
             if first.is_some() && checks.iter().any(|(it, check)| *it == node && check.same_build) {
                 if self.prove(row(&table, node)?)? {
@@ -324,13 +321,12 @@ impl Restart<'_> {
     fn check(&self, row: &MemberRow) -> Result<RestartCheck, Failure> {
         let node = row.node;
         if self.args.with.is_some() {
-            return Ok(RestartCheck { passed: true, forwards: true, ..RestartCheck::default() });
+            return Ok(RestartCheck { passed: true, ..RestartCheck::default() });
         }
         if instance(row).is_none() {
             return Err(Failure::refused(format!(
-                "node {node} cannot restart itself, because it is embedded in a program, or because \
-                 it or the node that you asked runs a release before 0.1.4; give the command that \
-                 restarts a node with --with"
+                "node {node} cannot restart itself, because it is embedded in a program; give the \
+                 command that restarts a node with --with"
             )));
         }
         Ok(self.ask(node, Request::CheckRestart)?)
@@ -445,7 +441,7 @@ impl Restart<'_> {
                         now.restart.as_ref().and_then(|it| it.failure.as_ref())
                     {
                         return Err(failed(why));
-                    } else if let Some(why) = unsynced(&table, now) {
+                    } else if let Some(why) = unsynced(now) {
                         why
                     } else if now.restart.as_ref().is_some_and(|it| it.on_trial) && !must_lead(now)
                     {

@@ -136,14 +136,12 @@ impl Restart<'_> {
             ));
             left.retain(|other| *other != node);
         }
-        // Release 0.1.5 could not pass on that request.
-        let last = self.args.keep_results.then_some(table.node);
         let mut untried = left.clone();
         // The silent members come one after the other, and share one wait.
         let mut has_waited = false;
         while !untried.is_empty() {
             let now = self.table().unwrap_or_else(|_| table.clone());
-            let Some(node) = next(&now, &untried, last) else { break };
+            let Some(node) = next(&now, &untried) else { break };
             untried.retain(|other| *other != node);
             let is_silent = !row(&now, node).is_ok_and(answers);
             if is_silent && has_waited {
@@ -172,25 +170,18 @@ impl Restart<'_> {
     }
 
     fn check_previous(&self, row: &MemberRow) -> Result<RestartCheck, Setback> {
-        // Not by the feature level, which a node that has just started does not know of the others.
-        if instance(row).is_none() || row.version.as_deref() == Some("0.1.4") {
+        let node = row.node;
+        if instance(row).is_none() {
             return Err(Setback::Refused(Failure::refused(format!(
-                "node {} keeps no builds, because it is embedded in a program or runs a release \
-                 before 0.1.5; on each host, put the old program back, and restart without --roll-back",
-                row.node
+                "node {node} keeps no builds, because it is embedded in a program; on each host, \
+                 put the old program back, and restart without --roll-back"
             ))));
         }
-        if self.args.keep_results && build(row).is_some() {
-            return self.ask(row.node, Request::CheckKeepResults);
-        }
-        match self.ask(row.node, Request::CheckRollBack) {
-            Err(Setback::Refused(failure)) if self.args.keep_results => {
-                Err(Setback::Refused(failure.hint(
-                    "--keep-results needs release 0.1.6 on that node, and on the one that you ask",
-                )))
-            }
-            result => result,
-        }
+        let keeps_results = self.args.keep_results;
+        self.ask(
+            node,
+            if keeps_results { Request::CheckKeepResults } else { Request::CheckRollBack },
+        )
     }
 
     /// The node's row. A node that has just crashed gets the time to start again.
@@ -232,13 +223,7 @@ impl Restart<'_> {
             self.say(&format!("restarting node {node} ({})", before.name));
             self.request(&before).map_err(Setback::Silent)?;
             let after = self.await_previous(&before, &table).map_err(Setback::Silent)?;
-            let is_back = match build(&after) {
-                Some(running) => check.next.is_some_and(|next| checksum_text(next) == running),
-                None if after.version != before.version => true,
-                // Release 0.1.5 reports no build.
-                None => self.check_previous(&after)?.same_build,
-            };
-            if is_back {
+            if check.next.is_some_and(|next| build(&after) == Some(&checksum_text(next))) {
                 if check.same_build {
                     self.report_kept(&after);
                 } else {
@@ -250,12 +235,11 @@ impl Restart<'_> {
         Err(silent("starts the new build again"))
     }
 
-    /// For a node that runs the previous build already. Release 0.1.5 declines the installed one only
-    /// when it restarts, and every release reports a failed build until then.
+    /// For a node that runs the previous build already. It reports a failed build until it restarts.
     fn gains_from_restart(&self, row: &MemberRow) -> bool {
         let has_failed = row.restart.as_ref().is_some_and(|it| it.failure.is_some());
         let is_safe = |table| obstacle(&table, &[row.node], true, false).is_none();
-        (has_failed || build(row).is_none()) && self.table().is_ok_and(is_safe)
+        has_failed && self.table().is_ok_and(is_safe)
     }
 
     /// Waits until a new process of the node answers, and is synced if the cluster serves.
@@ -294,7 +278,7 @@ impl Restart<'_> {
                 if !restart.under_way {
                     self.request(before)?;
                 }
-            } else if is_lost || (unsynced(&table, now).is_none() && !restart.on_trial) {
+            } else if is_lost || (unsynced(now).is_none() && !restart.on_trial) {
                 return Ok(now.clone());
             }
         }

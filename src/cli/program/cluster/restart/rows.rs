@@ -3,7 +3,6 @@
 use quorate_admin::group::{GroupStatus, MemberRow};
 use quorate_admin::protocol::Hex;
 use quorate_admin::protocol::response::RestartCheck;
-use quorate_admin::status::{Role, VoterStatus};
 
 use crate::failure::Failure;
 
@@ -51,31 +50,26 @@ pub(super) fn may_lead(row: &MemberRow) -> bool {
 /// Whether a leader has a quorum of synced voters.
 pub(super) fn serves(table: &GroupStatus) -> bool {
     let voters = || table.members.iter().filter(|row| row.voter);
-    let synced = voters().filter(|row| unsynced(table, row).is_none());
+    let synced = voters().filter(|row| unsynced(row).is_none());
     table.quorum && synced.count() > voters().count() / 2
 }
 
-/// Unsynced members come first, then the observers, the followers, the leader, and finally `last`.
-pub(super) fn next(table: &GroupStatus, left: &[u16], last: Option<u16>) -> Option<u16> {
+/// Unsynced members come first, then the observers, the followers, and finally the leader.
+pub(super) fn next(table: &GroupStatus, left: &[u16]) -> Option<u16> {
     let rows = table.members.iter().filter(|row| left.contains(&row.node));
     let first = rows.min_by_key(|row| {
-        let is_synced = unsynced(table, row).is_none();
+        let is_synced = unsynced(row).is_none();
         // All requests pass through the node that is asked, so it is the first to need a sound build.
         let is_later = (row.node == table.node) == is_synced;
         let leads = is_synced && table.leader == Some(row.node);
-        (last == Some(row.node), is_synced, !answers(row), leads, row.voter, is_later)
+        (is_synced, !answers(row), leads, row.voter, is_later)
     });
     first.map(|row| row.node)
 }
 
 /// Why a member is not synced.
-pub(super) fn unsynced(table: &GroupStatus, row: &MemberRow) -> Option<String> {
-    // In the table of release 0.1.3, a member must have no problem other than its release.
-    let is_older = table.members.iter().any(|other| row.feature_level < other.feature_level);
-    let seems_synced = matches!(row.standing, Some(VoterStatus::Voter | VoterStatus::Observer))
-        && matches!(row.role, Some(Role::Leader | Role::Follower))
-        && row.problems.len() <= usize::from(is_older && row.feature_level.is_some());
-    if row.synced.unwrap_or(seems_synced) {
+pub(super) fn unsynced(row: &MemberRow) -> Option<String> {
+    if row.synced == Some(true) {
         None
     } else if row.problems.is_empty() {
         Some("it is starting or stopping".to_owned())
@@ -91,9 +85,8 @@ pub(super) fn obstacle(
     needs_all: bool,
     allows_outage: bool,
 ) -> Option<String> {
-    let problem = |row: &MemberRow| {
-        Some(format!("node {} is not synced: {}", row.node, unsynced(table, row)?))
-    };
+    let problem =
+        |row: &MemberRow| Some(format!("node {} is not synced: {}", row.node, unsynced(row)?));
     if let Some(why) =
         table.members.iter().filter(|_| needs_all && !nodes.is_empty()).find_map(problem)
     {
@@ -150,7 +143,6 @@ pub(super) mod tests {
     /// From each node's running and next build.
     pub(crate) fn checks(builds: [(u32, u32); 3]) -> Vec<(u16, RestartCheck)> {
         let checks = builds.map(|(running, next)| RestartCheck {
-            forwards: true,
             same_build: running == next,
             running: Some(running),
             next: Some(next),
@@ -163,7 +155,7 @@ pub(super) mod tests {
     fn roll_back_protects_only_a_quorum_that_exists() {
         let mut table = table([1; 3]);
         table.members[2].synced = Some(false);
-        assert_eq!(next(&table, &[0, 1, 2], None), Some(2));
+        assert_eq!(next(&table, &[0, 1, 2]), Some(2));
         assert_eq!(obstacle_to_going_back(&table, &[2], false), None);
         assert!(obstacle_to_going_back(&table, &[1], false).is_some());
         table.members[0].synced = Some(false);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use quorate_admin::protocol::Route;
 use quorate_admin::session_names::{ListedName, RowState, SessionName};
+use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::Lines;
@@ -20,7 +21,6 @@ use quorate_sdk::config::units;
 use serde_json::json;
 
 use self::table::NameTable;
-use crate::cluster::group_status::print_table;
 use crate::failure::{Failure, Outcome, print_line};
 
 const LINE_BYTES_MAX: usize = 1024;

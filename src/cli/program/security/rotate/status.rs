@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use quorate_admin::rotation::MemberKeys;
+use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
@@ -11,7 +12,6 @@ use quorate_transport::auth::rotation::Phase;
 use serde_json::json;
 
 use super::survey::Survey;
-use crate::cluster::group_status::print_table;
 use crate::failure::print_line;
 
 pub(super) fn print(survey: &Survey, as_json: bool) -> u8 {

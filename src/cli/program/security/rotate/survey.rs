@@ -87,10 +87,6 @@ impl Survey {
         let admin = self.target.admin();
         let at = node.map_or_else(String::new, |node| format!("node {node}: "));
         match admin.reply(request, Route::Direct)? {
-            Err(Refusal::UnknownCommand(_)) => Err(refused(&format!(
-                "{at}rotation needs release 0.1.3 and a finalized upgrade (feature level 5); run \
-                 `quorate upgrade finalize`"
-            ))),
             Err(Refusal::Declined(why)) => Err(refused(&format!("{at}{why}"))),
             Err(Refusal::NoAnswer(node)) => Err(Pending::Waits(self.silent(node))),
             Err(refusal) => Err(Pending::Waits(format!("{at}{refusal}"))),

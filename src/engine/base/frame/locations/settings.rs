@@ -5,7 +5,7 @@
 
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::{BODY_BYTES, Body, ModuleRecord, RECORD_VERSION, Record, RecordError, Text, broken};
+use super::{BODY_BYTES, Body, ModuleRecord, Record, RecordError, Text, broken};
 use crate::limits::MODULE_SETTINGS_BYTES_MAX;
 
 /// The version of a module record that has settings. It needs cluster feature level 3.
@@ -35,17 +35,6 @@ impl Record {
         record.head.version = SETTINGS_VERSION;
         record.body[OFFSET..].copy_from_slice(text.as_bytes());
         record.check_settings().map(|()| record)
-    }
-
-    /// Returns this record at version 1, which every release can read.
-    #[must_use]
-    pub fn without_module_settings(&self) -> Self {
-        let mut record = *self;
-        if self.head.has_settings() {
-            record.head.version = RECORD_VERSION;
-            record.body[OFFSET..].fill(0);
-        }
-        record
     }
 
     fn settings_field(&self) -> Option<&Settings> {
@@ -90,7 +79,6 @@ mod tests {
             assert_eq!((record.head().version, record.payload().len()), (2, 984));
             assert_eq!(Record::read(record.payload()), Ok(record));
             assert_eq!((record.module_settings(), record.body()), (Some(settings), plain.body()));
-            assert_eq!(record.without_module_settings(), plain);
         }
         assert!(plain.with_module_settings(&longest.replace('a', "ab")).is_err());
     }

@@ -38,7 +38,7 @@ fn pre_vote(tail: u64) -> PreVoteReply {
 
 fn survivor() -> Survivor {
     let pre_vote = pre_vote(64);
-    Survivor { node: OWN, pre_vote, astray: false, always_follower: false, has_marks: true }
+    Survivor { node: OWN, pre_vote, astray: false, always_follower: false }
 }
 
 /// Whether each member votes, its priority and its marks.
@@ -82,7 +82,6 @@ fn recovery_is_refused_on_an_unsuitable_node() {
         (with(PreVoteReply { hears: true, ..pre_vote(64) }), Refusal::Led(OWN)),
         (with(PreVoteReply { standing: VoterStatus::Stateless, ..pre_vote(0) }), stateless),
         (Survivor { always_follower: true, ..survivor() }, Refusal::AlwaysFollower),
-        (Survivor { has_marks: false, ..survivor() }, Refusal::Level),
     ] {
         let decided = recovery_list(&list(5), &survivor, &[(NodeId(1), pre_vote(64))], TWO);
         assert_eq!(decided, Err(refusal));

@@ -170,7 +170,6 @@ impl HistoryUpdate<'_> {
         let mut statement = *statement;
         statement.has_removed &= !self.arbiter.mutants.has(Mutant::YieldToRemoved);
         statement.doubts_plan &= !self.arbiter.mutants.has(Mutant::TrustFuturePlan);
-        statement.counts_all_commands |= self.arbiter.mutants.has(Mutant::CountFromUpgrade);
         statement.counts |= self.arbiter.mutants.has(Mutant::YieldToLeaderless);
         if self.arbiter.mutants.has(Mutant::PreferEarlierChoice) {
             statement.findings = Findings::default();

@@ -77,18 +77,19 @@ fn removed_node_id_and_name_are_not_reused_by_accident() {
 #[test]
 fn few_voters_are_those_who_are_no_majority_of_the_configurations() {
     let mut changes = leader();
-    assert_eq!(changes.few_voters(), None);
+    let intended = *changes.list();
+    assert_eq!(changes.few_voters_of(&intended), None);
     for (voters, few) in [(1, Some((1, 3))), (2, None)] {
         let role = |n| if n < voters { MemberRole::Voter } else { MemberRole::Observer };
         let list = MemberList::of((0..3).map(|node| member(node, role(node)))).unwrap();
         changes.adopt(&ListInForce { sequence: Sequence(9), end: Position(640), list });
-        assert_eq!(changes.few_voters(), few);
+        assert_eq!(changes.few_voters_of(&intended), few);
     }
     let mut shrunk = leader();
     for node in [1, 2] {
         done(&mut shrunk, MembershipChange::Remove(NodeId(node)));
     }
-    assert_eq!(shrunk.few_voters(), None, "removed members cannot be promoted");
+    assert_eq!(shrunk.few_voters_of(&intended), None, "removed members cannot be promoted");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::membership::changes::{ChangeOutput, Changes};
-use quorate_base::frame::levels::{LEVEL_7, LEVEL_8};
+use quorate_base::frame::levels::LEVEL_8;
 use quorate_base::frame::members::MemberRole;
 use quorate_base::link::{ListInForce, MemberProgress};
 use quorate_base::types::{Commit, Position};
@@ -31,9 +31,9 @@ impl Cluster {
         cluster
     }
 
-    fn votes(&self, level: u64) -> Votes<'_, impl Fn(NodeId) -> Heard> {
+    fn votes(&self) -> Votes<'_, impl Fn(NodeId) -> Heard> {
         let heard = |node: NodeId| self.heard[usize::from(node.0)];
-        Votes::new(self.changes.list(), level, self.founding_level, heard)
+        Votes::new(self.changes.list(), self.founding_level, heard)
     }
 
     fn commit(&mut self, node: NodeId) {
@@ -54,8 +54,8 @@ impl Cluster {
     fn voters_with(&mut self, heard: &[Heard]) -> Vec<u16> {
         self.heard = heard.to_vec();
         for _ in 0..12 {
-            let Some(adjustment) = self.votes(LEVEL_8).next_change() else {
-                return self.votes(LEVEL_8).voters().map(|it| it.node().0).collect();
+            let Some(adjustment) = self.votes().next_change() else {
+                return self.votes().voters().map(|it| it.node().0).collect();
             };
             self.changes.adjust_tie_breakers(Nanos(0), adjustment);
             self.commit(adjustment.change.node());
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     fn promote(&mut self, node: NodeId, expected: Promotion) {
-        assert_eq!(self.votes(LEVEL_8).promotion(node), expected);
+        assert_eq!(self.votes().promotion(node), expected);
         self.changes.ask(Nanos(0), MembershipChange::Promote { node, priority: 1 }, 1).unwrap();
         self.changes.set_promotion(expected);
         self.commit(node);
@@ -85,7 +85,7 @@ fn voters_settle_after_any_change_of_modes() {
         for (began, most) in [(NEW, 1 - main % 2), (UPGRADED, main - 1)] {
             let mut cluster = Cluster::new(began, &modes(before));
             let voters = cluster.voters_with(&modes(after));
-            assert_eq!(cluster.votes(LEVEL_8).main_voters(), main);
+            assert_eq!(cluster.votes().main_voters(), main);
             assert_eq!(voters.len(), main + slaves.min(most), "{before:b} to {after:b}");
         }
     }
@@ -99,7 +99,7 @@ fn silent_tie_breaker_is_replaced_by_one_that_answers() {
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, REBOOTING, REBOOTING]), [0, 1, 2]);
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, REBOOTING, SLAVE]), [0, 1, 3]);
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, SLAVE, SLAVE]), [0, 1, 3]);
-    assert_eq!(cluster.votes(LEVEL_8).promotion(NodeId(2)), Promotion::Refused);
+    assert_eq!(cluster.votes().promotion(NodeId(2)), Promotion::Refused);
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, LOST, LOST]), [0, 1]);
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, SLAVE, LOST]), [0, 1, 2]);
 }
@@ -125,11 +125,10 @@ fn tie_breaker_that_an_operator_demotes_stays_an_observer() {
 fn upgraded_cluster_keeps_its_voters_until_an_operator_promotes_a_tie_breaker() {
     let mut cluster = Cluster::new(UPGRADED, &[MAIN, MAIN, SLAVE]);
     assert_eq!(cluster.voters_with(&[MAIN, MAIN, LOST]), [0, 1, 2]);
-    assert!(cluster.votes(LEVEL_8).is_fixed(NodeId(2)));
+    assert!(cluster.votes().is_fixed(NodeId(2)));
     cluster.demote(NodeId(2));
-    assert_eq!(cluster.votes(LEVEL_7).promotion(NodeId(2)), Promotion::Ordinary);
     cluster.promote(NodeId(2), Promotion::TieBreaker);
-    assert!(!cluster.votes(LEVEL_8).is_fixed(NodeId(2)));
+    assert!(!cluster.votes().is_fixed(NodeId(2)));
     for _ in 0..2 {
         assert_eq!(cluster.voters_with(&[MAIN, MAIN, LOST]), [0, 1]);
         assert_eq!(cluster.voters_with(&[MAIN, MAIN, SLAVE]), [0, 1, 2]);

@@ -4,7 +4,6 @@
 #[allow(clippy::similar_names)]
 pub mod book;
 pub mod echo;
-pub mod feature_gate;
 #[allow(clippy::similar_names)]
 pub mod generator;
 #[allow(clippy::similar_names)]
@@ -14,10 +13,8 @@ pub mod sequencer;
 use core::fmt;
 use core::str::FromStr;
 use std::io::{self, Read, Write};
-use std::sync::Arc;
 
 use self::book::{Book, BookLimits, describe, text};
-use self::feature_gate::FeatureGate;
 use super::describe::{Description, Value};
 use super::line::LineError;
 use super::{Capacity, CloseReason, Context, Echo, Rejection, Reply, Role, Sequencer, Service};
@@ -250,9 +247,6 @@ impl Service for BuiltIn {
     }
     fn reserve(&mut self, index: usize, room: u64) {
         each!(self, service => service.reserve(index, room));
-    }
-    fn feature_gate(&self) -> Option<Arc<FeatureGate>> {
-        each!(self, service => service.feature_gate())
     }
 }
 

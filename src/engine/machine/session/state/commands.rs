@@ -144,7 +144,6 @@ impl<S: Service> State<S> {
         let sequence = self.sequence.next();
         let index = sequence.0.wrapping_sub(header.first_sequence().0);
         assert!(index < header.entries(), "entries are applied in order, each once");
-        self.allows_runs = true;
         let has_skip = self.skipped.touches(header.chain());
         let skip = self
             .start_entry(Kind::Command, &FrameHeader { sequence: sequence.0.into(), ..*header })

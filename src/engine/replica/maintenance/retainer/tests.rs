@@ -258,12 +258,9 @@ fn a_failure_is_tried_again_later() {
 }
 
 #[test]
-fn files_are_recycled_only_from_level_4_and_before_they_expire() {
-    for (level, time, spares) in
-        [(RECYCLING_LEVEL, 7, 3), (RECYCLING_LEVEL - 1, 7, 0), (RECYCLING_LEVEL, 1000, 0)]
-    {
+fn files_are_recycled_only_before_they_expire() {
+    for (time, spares) in [(7, 3), (1000, 0)] {
         let mut rig = long(6);
-        rig.node().shared.feature_level.store(level, Release);
         snapshot(&rig, 3 * SEGMENT + 2000);
         snapshot(&rig, 5 * SEGMENT + 2000);
         let mut retainer = retainer(&mut rig, None);

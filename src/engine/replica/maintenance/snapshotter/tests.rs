@@ -343,13 +343,11 @@ fn one_snapshot_is_taken_per_interval_and_old_ones_are_deleted() {
 }
 
 #[test]
-fn superseded_snapshot_is_kept_only_once_older_releases_cannot_return() {
+fn superseded_snapshot_is_kept_only_with_a_history() {
     let mut world = World::new();
     let mut worker = world.worker(0, 1);
-    worker.keep_history(true);
-    let level = Capability::SnapshotHistory.level();
-    for (request, level, kept) in [(1, level - 1, 1), (2, level - 1, 1), (3, level, 2)] {
-        world.rig.node().shared.feature_level.store(level, Ordering::Relaxed);
+    for (request, keeps, kept) in [(1, false, 1), (2, false, 1), (3, true, 2)] {
+        worker.keep_history(keeps);
         world.commands(1);
         worker.ask(request);
         run(&mut worker);

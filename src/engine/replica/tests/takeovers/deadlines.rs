@@ -2,8 +2,7 @@
 
 use super::{Faults, LOSSY, Library, MISMATCH, Rig, Route, Start, User};
 use quorate_base::frame::expiry::Expiry;
-use quorate_base::frame::levels::{LEVEL_7, LEVEL_8};
-use quorate_base::link::ControlToCore;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::{ClientSequence, Nanos, Position, Timestamp};
 use quorate_client::{Outcome, Refusal};
 use quorate_machine::service::Rejection;
@@ -43,7 +42,7 @@ fn rigs(level: u64, faults: Faults) -> impl Iterator<Item = (Rig, Route)> {
 
 #[test]
 fn only_late_commands_expire_and_a_run_takes_one_record() {
-    for (mut rig, _) in rigs(LEVEL_8, LOSSY) {
+    for (mut rig, _) in rigs(NEWEST_LEVEL, LOSSY) {
         let mut expected = Vec::new();
         for count in [1, 3, 300] {
             for deadline in
@@ -69,7 +68,7 @@ fn only_late_commands_expire_and_a_run_takes_one_record() {
 
 #[test]
 fn after_a_failover_a_logged_command_is_applied_and_a_lost_one_expires() {
-    for (mut rig, _) in rigs(LEVEL_8, Faults::default()) {
+    for (mut rig, _) in rigs(NEWEST_LEVEL, Faults::default()) {
         let deadline = Some(Timestamp(rig.world.now.0 + Nanos::SECOND));
         rig.users[0].send_before(&[b"logged"], deadline).unwrap();
         rig.step();
@@ -86,7 +85,7 @@ fn after_a_failover_a_logged_command_is_applied_and_a_lost_one_expires() {
 
 #[test]
 fn deadlines_work_again_once_a_clock_that_was_ahead_is_right() {
-    for (mut rig, _) in rigs(LEVEL_8, Faults::default()) {
+    for (mut rig, _) in rigs(NEWEST_LEVEL, Faults::default()) {
         for (ahead_ns, outcome) in [(3600 * Nanos::SECOND, EXPIRED), (0, Outcome::Applied)] {
             rig.world.nodes[0].wall_ahead_ns = ahead_ns;
             let deadline = Some(Timestamp(rig.world.now.0 + Nanos::SECOND));
@@ -100,7 +99,7 @@ fn deadlines_work_again_once_a_clock_that_was_ahead_is_right() {
 
 #[test]
 fn expiry_is_final_for_later_clients_of_the_session() {
-    for (mut rig, route) in rigs(LEVEL_8, Faults::default()) {
+    for (mut rig, route) in rigs(NEWEST_LEVEL, Faults::default()) {
         let ticket = rig.users[0].ticket();
         rig.users[0].send_before(&[b"one"], PAST).unwrap();
         rig.users[0].send_before(&[b"two"], PAST).unwrap();
@@ -114,20 +113,5 @@ fn expiry_is_final_for_later_clients_of_the_session() {
         assert_eq!((last.number.0, last.outcome), (2, EXPIRED));
         assert!(Rejection::EXPIRED.explain(&last.reply).contains("deadline was 00:00:00.000 UTC"));
         assert_eq!(rig.applied(), 0);
-    }
-}
-
-#[test]
-fn deadline_is_refused_until_the_upgrade_is_finalized() {
-    for (mut rig, _) in rigs(LEVEL_7, Faults::default()) {
-        assert_eq!(rig.users[0].send_before(&[b"early"], FUTURE), Err(Refusal::NO_DEADLINES));
-        assert!(Refusal::NO_DEADLINES.to_string().contains("upgrade finalize"));
-        rig.world.nodes[0].order(ControlToCore::RaiseLevel(LEVEL_8));
-        rig.until(|rig| rig.world.nodes[0].core.state.feature_level() == LEVEL_8);
-        // The client is idle, and its next keep-alive is far away.
-        let delivered = rig.world.now.plus(5 * Nanos::MILLISECOND);
-        rig.until(|rig| rig.world.now >= delivered);
-        assert_eq!(rig.users[0].send_before(&[b"late"], PAST), Ok(ClientSequence(1)));
-        assert_eq!(rig.outcomes(0, 1), [EXPIRED]);
     }
 }

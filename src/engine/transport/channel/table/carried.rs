@@ -255,11 +255,13 @@ impl ChannelTable {
             LastMessage::Request(index, header) => {
                 self.deliver(now, index, &header, &in_place, lent)
             }
-            LastMessage::Hello(header) => Unpacked::Hello(
-                Via { channel: gateway, serial, slot: header.gateway_slot() },
-                Claimant::from_words([header.client_sequence.get(), header.received_through.get()]),
-                &self.in_transit[..header.length.get() as usize - HEADER_BYTES],
-            ),
+            LastMessage::Hello(header) => {
+                let via = Via { channel: gateway, serial, slot: header.gateway_slot() };
+                let words = [header.client_sequence.get(), header.received_through.get()];
+                let body = &self.in_transit[..header.length.get() as usize - HEADER_BYTES];
+                Claimant::from_words(words)
+                    .map_or(Unpacked::Nothing, |claimant| Unpacked::Hello(via, claimant, body))
+            }
         })
     }
 

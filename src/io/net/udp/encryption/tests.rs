@@ -99,7 +99,7 @@ fn node_refuses_replays_plain_datagrams_and_clients_that_pose_as_nodes() {
     };
     let good = cipher.encrypted(KeyKind::Group, &text(1));
     let posing = cipher.encrypted(KeyKind::Client, &text(2));
-    let mac = keys(Encryption::Off).signer(KeyKind::Group).unwrap().tag(&[&text(3)]);
+    let mac = keys(Encryption::Off).signer(KeyKind::Group).unwrap().highway_hash(&[&text(3)]);
     let plain = [text(3), mac.to_le_bytes().to_vec()].concat();
     for datagram in [&good, &good, &posing, &plain] {
         peer.send_to(datagram, node.local_address().unwrap()).unwrap();

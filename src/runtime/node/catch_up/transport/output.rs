@@ -1,12 +1,8 @@
 //! Carries the requests that fill holes of the output store over the catch-up connections.
-//!
-//! An earlier release closes a connection on a frame of an unknown kind, which would interrupt a
-//! catch-up. So the peers count as unavailable below feature level 4.
 
 use std::sync::atomic::Ordering;
 
 use super::CatchUpTransport;
-use quorate_base::frame::levels::OUTPUT_FETCH_LEVEL;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_control::catch_up::wire::CatchUpMessage;
@@ -54,8 +50,7 @@ impl<D: Disk> CatchUpTransport<D> {
             drop(log);
             let Some((to, number, body)) = request else { return };
             let nodes = self.nodes();
-            if self.shared.words().feature_level.load(Ordering::Relaxed) >= OUTPUT_FETCH_LEVEL
-                && let Some(token) = self.dialled(now, to)
+            if let Some(token) = self.dialled(now, to)
                 && let Some(connection) = self.connections.get_mut(&token)
             {
                 connection.ask(now, &CatchUpMessage::OutputRequest { number, body }, to, &nodes);

@@ -1,17 +1,11 @@
-//! The marker files of feature levels, and the service's [`FeatureGate`].
+//! The marker files of feature levels.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::settings::LevelMarkers;
-use quorate_base::frame::levels::{NEWEST_LEVEL, SERVICE_LEVEL};
-use quorate_base::types::Nanos;
-use quorate_control::controller::{Controller, Input};
-use quorate_machine::service::Service;
-use quorate_machine::service::built_in::feature_gate::FeatureGate;
-use quorate_machine::session::State;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_sdk::config::Settings;
 
 const _: () = assert!(LEVEL_MARKERS.len() as u64 == NEWEST_LEVEL);
@@ -19,30 +13,14 @@ const _: () = assert!(LEVEL_MARKERS.len() as u64 == NEWEST_LEVEL);
 #[derive(Debug)]
 pub(crate) struct LevelHandler {
     data_dir: PathBuf,
-    gate: Option<Arc<FeatureGate>>,
     /// The setting `node.auto_finalize`.
     pub(crate) finalizes_automatically: bool,
-    /// The setting `node.pack_runs`.
-    pub(crate) may_pack: bool,
 }
 
 impl LevelHandler {
-    pub(crate) fn new<S: Service>(settings: &Settings, state: &State<S>) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         let data_dir = settings.node.data_dir.clone();
-        let gate = state.service().feature_gate();
-        let (finalizes_automatically, may_pack) =
-            (settings.node.auto_finalize, settings.node.pack_runs);
-        Self { data_dir, gate, finalizes_automatically, may_pack }
-    }
-
-    /// Opens the gate once every member supports its level, and tells the controller of its use.
-    pub(crate) fn follow_gate(&self, now: Nanos, controller: &mut Controller) {
-        let Some(gate) = &self.gate else { return };
-        if gate.is_used() {
-            controller.handle(now, Input::LevelUsed(SERVICE_LEVEL));
-        }
-        let supported = controller.member_below(SERVICE_LEVEL).is_none();
-        gate.set_open(supported || controller.levels().is_used(SERVICE_LEVEL));
+        Self { data_dir, finalizes_automatically: settings.node.auto_finalize }
     }
 
     /// Returns whether the marker is durable.

@@ -4,14 +4,12 @@ use crate::node::answer::answer;
 use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::status::Capacity;
 use quorate_admin::telemetry::event_sink::EventSink;
-use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::Who;
 use quorate_base::link::CoreToControl;
 use quorate_base::text::escape;
 use quorate_control::admission::Constant;
 use quorate_control::cluster::limits::{Limit, LimitRefusal};
 use quorate_control::controller::Controller;
-use quorate_machine::service::outbox::Outbox;
 
 /// The admin command `raise-limit NAME VALUE`. The status shows when it takes effect.
 ///
@@ -62,16 +60,13 @@ pub(crate) fn report(
     }
 }
 
-pub(crate) fn status(controller: &Controller, level: u64) -> Vec<Capacity> {
+pub(crate) fn status(controller: &Controller) -> Vec<Capacity> {
     let limits = controller.limits();
     let describe = |limit: &Limit| {
-        // An older level has a smaller queue, which nobody can raise.
-        let is_fixed = limit.id == LimitId::EVENTS && level < limit.id.level();
-        let fixed = is_fixed.then(|| Outbox::standard_limit(level));
         answer!(Capacity {
             name: limit.name.to_owned(),
-            limit: fixed.unwrap_or(limit.in_force),
-            room: fixed.unwrap_or(limit.room),
+            limit: limit.in_force,
+            room: limit.room,
             used: limit.is_measured.then(|| limits.usage.get(limit.id)),
         })
     };

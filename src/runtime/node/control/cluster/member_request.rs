@@ -2,15 +2,13 @@
 
 use std::net::SocketAddr;
 
-use super::sites::check_level;
 use quorate_admin::members::ChangeAccepted;
 use quorate_admin::protocol::{Addresses, Answer, MemberAction, MemberRequest, Refusal, Response};
-use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::MembershipChange;
 use quorate_control::controller::Controller;
+use quorate_control::membership::changes::MembershipChange;
 use quorate_control::sites::edit::SiteEdit;
 use quorate_sdk::names::Endpoint;
 
@@ -38,16 +36,6 @@ pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Cont
             "this node runs with DELTACONTROL_ALWAYS_SLAVE=YES, and the cluster has no vote for \
              another such node; leave it an observer, or restart it without that first",
         ));
-    }
-    let first_name = host.is_some() && list.hosts().next().is_none();
-    if let Some(node) = controller.member_below(NAMES_LEVEL).filter(|_| first_name) {
-        return Err(Refusal::Declined(format!(
-            "node {node} has not reported support for DNS names (feature level 1): start or \
-             upgrade it first, or give an IP address"
-        )));
-    }
-    if site.is_some() {
-        check_level(controller)?;
     }
     let wait_ns = request.wait_ms.min(WAIT_MS_MAX) * Nanos::MILLISECOND;
     let promotion = controller.promotion(&change);

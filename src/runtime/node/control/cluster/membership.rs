@@ -13,8 +13,8 @@ use quorate_admin::telemetry::event_sink::{AuditOutcome, EventSink};
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::link::{ListInForce, Wake};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::{ChangeProgress, Changes};
 use quorate_control::controller::{Controller, Input};
+use quorate_control::membership::changes::{ChangeProgress, Changes};
 use quorate_sdk::config::Settings;
 
 /// The members' addresses.
@@ -135,10 +135,4 @@ fn report_changes(own: NodeId, before: &[Member], now: &[Member], events: &mut E
 #[must_use]
 pub fn members_json(list: &MemberList) -> Vec<Value> {
     Member::all(list).map(|member| to_json(&member)).collect()
-}
-
-/// One entry of a member list as JSON. [`members_json`] adds DNS names.
-#[must_use]
-pub fn member_json(member: &ListedMember) -> Value {
-    to_json(&Member::new(member, None))
 }

@@ -4,12 +4,11 @@ use crate::node::answer::answer;
 use quorate_admin::members::ChangeAccepted;
 use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::sites::{Site, SiteList};
-use quorate_base::frame::levels::SITES_LEVEL;
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::members::sites::{SiteName, Sites};
 use quorate_base::types::{Nanos, NodeId};
-use quorate_control::changes::MembershipChange;
 use quorate_control::controller::{Controller, Resistance};
+use quorate_control::membership::changes::MembershipChange;
 use quorate_control::sites::edit::SiteEdit;
 
 /// How long a change of the site record may take to commit.
@@ -62,7 +61,6 @@ pub(crate) fn list(now: Nanos, controller: &Controller) -> SiteList {
 }
 
 pub(crate) fn switch(now: Nanos, site: SiteName, controller: &mut Controller) -> Answer {
-    check_level(controller)?;
     controller.switch_site(now, site).map_err(Refusal::declined)?;
     Ok(Response::CheckingSite(site.to_string()))
 }
@@ -77,7 +75,6 @@ pub(crate) fn rename(
 }
 
 fn propose(now: Nanos, edit: SiteEdit, controller: &mut Controller) -> Answer {
-    check_level(controller)?;
     let changes = controller.members_mut();
     let own = changes.own();
     let number =
@@ -104,12 +101,6 @@ pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) ->
              recover` there"
         ))),
     }
-}
-
-/// Fails unless the log can hold sites.
-pub(super) fn check_level(controller: &Controller) -> Result<(), Refusal> {
-    let why = "sites need feature level 4; upgrade and start every member first";
-    if controller.levels().in_use() < SITES_LEVEL { Err(Refusal::declined(why)) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use quorate_admin::protocol::{Answer, Hex, Owner, Refusal, Response};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::identities::{Action, Change, ChangeRecord};
-use quorate_base::frame::levels::IDENTITIES_LEVEL;
 use quorate_base::frame::output::IdentityName;
 use quorate_base::limits::{GRANTS_MAX, IDENTITIES_MAX};
 use quorate_base::link::ControlToCore;
@@ -171,14 +170,8 @@ impl IdentityHandler {
         check: &dyn Fn(&Contents) -> Result<Change, Refusal>,
         holds_names: bool,
         by: Who,
-        feature_level: u64,
         core: &CoreLink,
     ) -> Answer {
-        if feature_level < IDENTITIES_LEVEL {
-            return Err(Refusal::Declined(format!(
-                "identities need feature level {IDENTITIES_LEVEL}; upgrade and start every member"
-            )));
-        }
         let (change, changed) = {
             let contents = self.directory.read();
             (check(&contents)?, contents.registry.changed().0)

@@ -17,7 +17,6 @@ use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::status::{self, Counts};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::key_exchange::KeyStep;
-use quorate_base::frame::levels::ENCRYPTION_LEVEL;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_control::message::is_ours;
@@ -51,11 +50,6 @@ pub(crate) enum KeyError {
     Certificate(#[from] CertificateError),
     #[error("{CANNOT_ENCRYPT}")]
     CannotEncrypt,
-    #[error(
-        "encryption needs feature level {ENCRYPTION_LEVEL}: upgrade and start every member, then \
-         reload again"
-    )]
-    FeatureLevel,
 }
 
 #[derive(Debug)]
@@ -71,8 +65,6 @@ pub(crate) struct KeyHandler {
     switch: EncryptionSwitch,
     /// The core's network can encrypt.
     can_encrypt: bool,
-    /// The feature level that the log uses.
-    feature_level: u64,
     /// Set from outside to have the key file read again.
     reload_requested: Arc<AtomicBool>,
     /// Carries reloaded keys to the core's authenticator.
@@ -139,7 +131,6 @@ impl KeyHandler {
             ),
             guard: Authenticator::new(group, keys, first, None),
             can_encrypt: false,
-            feature_level: 0,
             reload_requested: Arc::clone(reload_requested),
             to_core,
             untaken,
@@ -202,13 +193,12 @@ impl KeyHandler {
     }
 
     /// Reads the key file again if a signal asked for it, and advances a change of the
-    /// encryption mode. `feature_level` is the level that the log uses.
-    pub(crate) fn advance(&mut self, now: Nanos, feature_level: u64, events: &mut EventSink) {
-        self.feature_level = feature_level;
+    /// encryption mode.
+    pub(crate) fn advance(&mut self, now: Nanos, events: &mut EventSink) {
         if self.reload_requested.swap(false, Ordering::AcqRel) {
             let _ = self.reload(events); // it reports its result
         }
-        if self.switch.update(now, self.can_encrypt && feature_level >= ENCRYPTION_LEVEL) {
+        if self.switch.update(now, self.can_encrypt) {
             self.send_to_core();
             let mode = self.switch.mode();
             let text = match mode {
@@ -297,9 +287,6 @@ impl KeyHandler {
         let encrypts = keys.encryption() == Encryption::Required;
         if encrypts && !self.can_encrypt {
             return Err(KeyError::CannotEncrypt);
-        }
-        if encrypts && !self.switch.configured && self.feature_level < ENCRYPTION_LEVEL {
-            return Err(KeyError::FeatureLevel);
         }
         self.switch.configured = encrypts;
         if let Some(cipher) = &mut self.cipher {

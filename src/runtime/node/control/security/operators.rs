@@ -22,7 +22,6 @@ use quorate_admin::operators::{
 use quorate_admin::protocol::codec::to_json;
 use quorate_admin::protocol::{Refusal, Response};
 use quorate_admin::telemetry::event_sink::EventSink;
-use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, NodeId};
@@ -121,8 +120,8 @@ impl OperatorHandler {
     fn obstacle(&self, controller: &Controller) -> Option<&'static str> {
         if !self.uses_tls || self.file.path().is_none() {
             Some("the nodes have no certificates")
-        } else if !Capability::SharedOperators.is_enabled_at(controller.levels().in_use()) {
-            Some("the upgrade to feature level 6 is not finalized")
+        } else if !controller.levels().has_joined() {
+            Some("this node has not joined the cluster yet")
         } else {
             controller.is_removed().then_some("this node was removed from the cluster")
         }

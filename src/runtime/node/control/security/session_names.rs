@@ -152,11 +152,6 @@ impl NameHandler {
         by: Who,
         core: &CoreLink,
     ) -> Answer {
-        if self.summary.expiry.is_none() {
-            return Err(Refusal::declined(
-                "this needs a finalized upgrade (feature level 8); run `quorate upgrade finalize`",
-            ));
-        }
         for change in changes {
             // The caller repeats a change that finds no room, like any that the core drops.
             let _ = self.channels.changes.try_send((change, by));

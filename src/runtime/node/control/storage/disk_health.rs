@@ -8,7 +8,7 @@ use quorate_admin::protocol::response::Queued;
 use quorate_admin::status;
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::link::SharedWords;
-use quorate_control::disk::{DiskSample, DiskWatch};
+use quorate_control::monitor::disk::{DiskSample, DiskWatch};
 use quorate_journal::segment::allocator::{AllocatorEvent, AllocatorStep};
 
 pub(crate) fn status(

@@ -72,6 +72,7 @@ fn dictionary_errors_name_the_line() {
         (r#"number="44""#, r#"number="43""#, "is defined twice"),
         (r#"number="44""#, r#"number="-1""#, "is not a tag"),
         (r#"type="QTY""#, r#"type="SHARES""#, "is not a FIX type"),
+        (r#"enum="5" description="SELL_SHORT""#, "enum=\"\u{FFFD}\"", "not valid UTF-8"),
         (r#""Terms">"#, r#""Terms"><component name="Terms"/>"#, "or in itself"),
         ("</trailer>", "</header>", "expected 'trailer'"),
     ] {

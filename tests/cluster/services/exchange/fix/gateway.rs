@@ -145,6 +145,7 @@ fn purged_report_is_resent_from_the_state_unless_it_was_confirmed() {
 
 #[test]
 fn lost_quorum_disconnects_and_a_forced_recovery_demands_a_reset_only_after_a_loss() {
+    crate::group::allow_forked_histories();
     let mut venue = Venue::open(3, STEADY);
     let (gateway, patient) = (venue.gateway("", ""), venue.gateway(PATIENT, ""));
     venue.group.settle();

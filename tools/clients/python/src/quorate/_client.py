@@ -75,7 +75,7 @@ class Client:
         and `stop_on_expiry`, so its commands have consecutive numbers. Only `end_session` ends the session.
 
         This call and each request wait out an outage of the cluster, unless they have a `timeout` of their own.
-        Raises UnavailableError after that, or if the leader refuses the credential or is below feature level 5.
+        Raises UnavailableError after that, or if the leader refuses the credential.
         If the other client may still be replaced, the error is a TakeoverUnknownError.
         """
         return cls._named(None, config, name)._open_session(timeout)

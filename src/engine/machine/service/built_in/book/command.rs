@@ -16,8 +16,7 @@ pub const ORDER_ID_MAX: u64 = (1 << 63) - 1;
 pub const SEED_LEVELS_MAX: usize = 200;
 
 /// [`Lobster::kind`] of a message that first drops the stale orders it crosses. Other than that it
-/// is a [`CommandKind::Lobster`]. Members of an older release would diverge on it, so send it only
-/// after the leader has accepted [`Query::drops_stale`](super::Query::drops_stale).
+/// is a [`CommandKind::Lobster`].
 pub const KIND_LOBSTER_DROP_STALE: u8 = 7;
 
 /// [`New::flags`]: delete the order when the session that sent it closes.

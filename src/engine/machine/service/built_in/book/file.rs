@@ -5,10 +5,10 @@
 use super::text::{Verb, encode_command, encode_query};
 use crate::service::line::{Expected, LineError};
 use quorate_base::text::escape::quoted;
-use quorate_base::text::spelling::distance;
 use quorate_base::text::table::{
     Column, RowError, TITLE_ROWS_MAX, Table, clean, is_number, may_be_grouped, plain_number,
 };
+use strsim::osa_distance;
 
 /// Longest line, in bytes. A seed of 100 levels needs less than 5 KiB.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
@@ -212,7 +212,7 @@ fn looks_like_data(fields: &[String]) -> bool {
 /// Whether `word` is a verb with a typing error, or with two in a long verb.
 fn resembles_verb(word: &str) -> bool {
     let word = word.to_ascii_lowercase();
-    let is_near = |name: &str| distance(&word, name) <= name.len() / 3;
+    let is_near = |name: &str| osa_distance(&word, name) <= name.len() / 3;
     word.len() < 16 && Verb::ALL.iter().any(|(name, _)| is_near(name))
 }
 

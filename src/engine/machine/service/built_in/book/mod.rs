@@ -46,7 +46,6 @@ pub mod text;
 mod vacant;
 
 use std::io::{self, Read, Write};
-use std::sync::Arc;
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
@@ -57,7 +56,6 @@ use command::{FLAG_CANCEL_ON_CLOSE, MALFORMED, UNKNOWN_ORDER, wire};
 use report::{Depth, DepthLevel, OrderState, ReportKind};
 use store::Store;
 
-use super::feature_gate::FeatureGate;
 use crate::service::{Capacity, CloseReason, Context, Rejection, Reply, Service};
 
 /// The initial limits of a book. They must be the same on every node.
@@ -104,7 +102,6 @@ impl BookLimits {
 #[derive(Clone, Debug)]
 pub struct Book {
     store: Store,
-    gate: Arc<FeatureGate>,
     /// Room for the side and price of each order of a session that closes.
     cancelled: Box<[(Side, u64)]>,
 }
@@ -167,8 +164,8 @@ impl Query {
     pub fn order(order: u64) -> Self {
         Self { kind: QUERY_ORDER, reserved: [0; 3], levels: U32::new(0), order: U64::new(order) }
     }
-    /// Asks whether every member understands [`command::KIND_LOBSTER_DROP_STALE`]. An empty reply
-    /// means yes. A rejection means no, and is also what an older release answers.
+    /// Asks whether the book understands [`command::KIND_LOBSTER_DROP_STALE`]. It does, so the reply
+    /// is empty.
     #[must_use]
     pub fn drops_stale() -> Self {
         Self { kind: QUERY_DROPS_STALE, ..Self::depth(0) }
@@ -185,7 +182,7 @@ impl Book {
         assert!(range.contains(&changes_max), "book limits");
         assert!(range.contains(&session_orders_max), "book limits");
         let cancelled = vec![(Side::Buy, 0); session_orders_max.min(orders_max)].into();
-        Self { store: Store::new(limits), gate: Arc::default(), cancelled }
+        Self { store: Store::new(limits), cancelled }
     }
     /// The best level of a side.
     #[must_use]
@@ -241,7 +238,7 @@ impl Service for Book {
         command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        rules::apply(&mut self.store, &self.gate, context, command, reply)
+        rules::apply(&mut self.store, context, command, reply)
     }
     /// Answers a [`Query`].
     fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
@@ -249,7 +246,7 @@ impl Service for Book {
         match query.kind {
             QUERY_DEPTH => self.write_depth(query.levels.get() as usize, reply),
             QUERY_ORDER => self.write_order(query.order.get(), reply),
-            QUERY_DROPS_STALE if self.gate.is_open() => Ok(()),
+            QUERY_DROPS_STALE => Ok(()),
             _ => Err(MALFORMED),
         }
     }
@@ -305,9 +302,6 @@ impl Service for Book {
         if orders > self.cancelled.len() {
             self.cancelled = vec![(Side::Buy, 0); orders].into();
         }
-    }
-    fn feature_gate(&self) -> Option<Arc<FeatureGate>> {
-        Some(Arc::clone(&self.gate))
     }
 }
 

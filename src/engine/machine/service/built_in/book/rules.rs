@@ -14,7 +14,6 @@ use super::report::{
     END_CANCELLED, END_FILLED, END_RESTS, Fill, Noted, Placed, Reduced, ReportKind,
 };
 use super::store::{FLAG_SEEDED, Order, Store};
-use crate::service::built_in::feature_gate::FeatureGate;
 use crate::service::{Context, Rejection, Reply};
 
 /// Trading states.
@@ -25,7 +24,6 @@ pub(super) const STOPPED: u8 = 2;
 /// Applies one command.
 pub(super) fn apply(
     store: &mut Store,
-    gate: &FeatureGate,
     context: &Context<'_>,
     command: &[u8],
     reply: &mut Reply<'_>,
@@ -38,12 +36,7 @@ pub(super) fn apply(
             let slot = find_own(store, context, delete.order.get())?;
             take(store, context, slot, store.order(slot).size, reply)
         }
-        Command::Lobster(message) => {
-            if message.kind == KIND_LOBSTER_DROP_STALE {
-                gate.mark_used();
-            }
-            take_message(store, context, message, reply)
-        }
+        Command::Lobster(message) => take_message(store, context, message, reply),
         Command::Seed(levels) => seed(store, context, levels, reply),
     }
 }

@@ -603,18 +603,11 @@ fn a_submission_drops_the_stale_orders_it_crosses() {
 }
 
 #[test]
-fn the_new_form_is_offered_once_all_members_support_it_or_it_is_in_the_log() {
-    let offered =
-        |book: &Book| book.query(Query::drops_stale().as_bytes(), &mut Reply::new(&mut [])).is_ok();
+fn book_says_that_it_drops_stale_orders() {
     let mut book = Book::new(BookLimits::default());
-    let gate = book.feature_gate().expect("the book has a gate");
+    assert_eq!(book.query(Query::drops_stale().as_bytes(), &mut Reply::new(&mut [])), Ok(()));
     send(&mut book, 1, &["1,1,1,10,12,1"]).expect("accepted");
-    assert!(!offered(&book) && !gate.is_used());
-    gate.set_open(true);
-    assert!(offered(&book) && !gate.is_used());
-    gate.set_open(false);
-    assert_eq!(submit(&mut book, "2,1,2,1,12,-1"), Ok(1), "applying never depends on the gate");
-    assert!(offered(&book) && gate.is_used());
+    assert_eq!(submit(&mut book, "2,1,2,1,12,-1"), Ok(1));
 }
 
 #[test]

@@ -3,9 +3,10 @@
 import collections
 import concurrent.futures
 import contextlib
+import itertools
 import logging
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 
 from confluent_kafka import (
@@ -36,6 +37,10 @@ _INT_MAX = 2**31 - 1
 _MESSAGE_BYTES_MIN = 1000
 _MESSAGE_BYTES_MAX = 10**9
 _BATCH_BYTES_MAX = 10**6
+# In the order of preference.
+_REPLICAS = (3, 2, 1)
+# How brokers refuse a number of replicas or a setting.
+_REFUSALS = (KafkaError.INVALID_REPLICATION_FACTOR, KafkaError.INVALID_CONFIG, KafkaError.POLICY_VIOLATION)
 
 # The library logs a fatal error at any level, which the exporter reports itself.
 _SILENT = logging.Logger(__name__, logging.CRITICAL + 1)
@@ -87,22 +92,30 @@ class Brokers:
     def partitions(self, topic: str) -> int:
         """Returns 0 if the topic does not exist."""
         try:
-            answers = self._admin.describe_topics(TopicCollection([topic]), request_timeout=self._answer_s)
-            return len(self._result(answers[topic]).partitions)
+            return len(self._describe(topic).partitions)
         except KafkaException as error:
             if code(error) != KafkaError.UNKNOWN_TOPIC_OR_PART:
                 raise
             return 0
 
-    def create(self, topic: str, settings: dict[str, str]) -> None:
-        """The topic gets the brokers' default replication factor."""
-        try:
-            answers = self._admin.create_topics([NewTopic(topic, 1, config=settings)], request_timeout=self._answer_s)
-            self._result(answers[topic])
-        except KafkaException as error:
-            # Another exporter may have been faster.
-            if code(error) != KafkaError.TOPIC_ALREADY_EXISTS:
-                raise
+    def topic_id(self, topic: str) -> str:
+        """A topic that is deleted and created again gets another id."""
+        return str(self._describe(topic).topic_id)
+
+    def create(self, topic: str, *choices: dict[str, str]) -> None:
+        """The topic gets as many replicas as the brokers allow, up to three, and the first settings that they accept."""
+        attempts = list(itertools.product(_REPLICAS, choices))
+        for replicas, settings in attempts:
+            new = NewTopic(topic, 1, replicas, config=settings)
+            try:
+                self._result(self._admin.create_topics([new], request_timeout=self._answer_s)[topic])
+                break
+            except KafkaException as error:
+                # Another exporter may have been faster.
+                if code(error) == KafkaError.TOPIC_ALREADY_EXISTS:
+                    break
+                if code(error) not in _REFUSALS or (replicas, settings) == attempts[-1]:
+                    raise
         # The brokers hear of it after the controller has answered.
         deadline = time.monotonic() + self._answer_s
         while not self.partitions(topic):
@@ -148,23 +161,53 @@ class Brokers:
         self._producer = self._client(Producer, config)
         self._producer.init_transactions(self._answer_s)
 
-    def commit(self, records: dict[str, Iterable[Record]]) -> None:
-        """Writes each topic's records, all in one transaction. After an error, this object must be closed."""
+    def write(self, records: dict[str, Sequence[Record]]) -> dict[str, int]:
+        """Begins a transaction with these records, and returns the offset of each topic's last one.
+
+        After an error, this object must be closed.
+        """
         assert self._producer is not None
+        offsets: dict[str, int] = {}
+
+        def note(error: KafkaError | None, record: Message) -> None:
+            if error is None:
+                offsets[str(record.topic())] = record.offset() or 0
+
         self._stop_reading()
         self._admin.poll(0)
         self.failures.clear()
         self._producer.begin_transaction()
         try:
             for topic, its_records in records.items():
-                for key, value, headers in its_records:
+                for key, value, headers in its_records[:-1]:
                     self._producer.produce(topic, value, key, 0, headers=headers)
+                for key, value, headers in its_records[-1:]:
+                    self._producer.produce(topic, value, key, 0, headers=headers, on_delivery=note)
+            if self._producer.flush(self._answer_s):
+                raise _timed_out(self._answer_s)
         except KafkaException as error:
             # These codes only say that the transaction has already failed. A transactional call raises the cause.
             if code(error) in (KafkaError._STATE, KafkaError._FATAL):
                 self._producer.begin_transaction()
             raise
+        if len(offsets) < sum(map(bool, records.values())):
+            # A transaction with a failed record cannot be committed, so this raises the cause.
+            self.commit()
+        return offsets
+
+    def commit(self) -> None:
+        assert self._producer is not None
         self._producer.commit_transaction(self._answer_s)
+
+    def abort(self) -> None:
+        assert self._producer is not None
+        self._producer.abort_transaction(self._answer_s)
+
+    def has_open_transaction(self, topic: str) -> bool:
+        return self.end(topic, IsolationLevel.READ_COMMITTED) < self.end(topic, IsolationLevel.READ_UNCOMMITTED)
+
+    def _describe(self, topic: str) -> Any:
+        return self._result(self._admin.describe_topics(TopicCollection([topic]), request_timeout=self._answer_s)[topic])
 
     def _offset(self, topic: str, which: OffsetSpec, isolation: IsolationLevel) -> int:
         request = {TopicPartition(topic, 0): which}

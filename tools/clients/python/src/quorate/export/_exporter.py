@@ -4,6 +4,7 @@ The sink has the only record of the position. After any interruption, the export
 sides again and continues from that record, so it need not know whether its last commit succeeded.
 """
 
+import contextlib
 import ctypes
 import time
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ from .._errors import CutError, Error, TooOldError, UnavailableError
 from .._native import check, lib
 from .._subscription import ALL_STREAMS, Subscription
 from ._report import RefusedError, report
-from ._sink import Destination, OutageError, Progress, Repair, Row, Sink, Source
+from ._sink import Destination, OutageError, Progress, Repair, Row, Sink, Source, overall_number
 from ._values import Decoder
 
 _BATCH_MESSAGES = 10_000
@@ -72,17 +73,20 @@ class Exporter:
         """Returns whether the export is complete. Otherwise it must start again from the stored position."""
         progress = sink.open()
         self._check(sink, progress)
-        self._committed = None if progress.position is None else _number(progress.position)
-        subscription, batch, repair = self._subscribe(sink, progress.position)
+        self._committed = None if progress.position is None else overall_number(progress.position)
+        held = self._held(progress)
+        if held is not None:
+            self._committed = held
+        subscription, batch, repair = self._subscribe(sink, progress.position, held)
         with subscription:
             # Only an exporter that can read the cluster replaces one that works.
             claimed = sink.claim(self._source, progress, self._number)
             if claimed is None:
                 return False
             self._number = claimed.exporter
-            if claimed.position != progress.position:
+            if (claimed.position, claimed.held) != (progress.position, progress.held):
                 return False
-            progress = claimed
+            progress = claimed if held is None else claimed._replace(position=f"{ALL_STREAMS}:{held}")
             is_first = True
             while True:
                 if batch.position is not None:
@@ -90,9 +94,9 @@ class Exporter:
                     values = self._decoder.values(batch, sink.wording)
                     if not sink.append(progress, batch.position, batch, values, repair):
                         return False
-                    subscription.commit(_number(batch.position))
+                    subscription.commit(overall_number(batch.position))
                     if is_first:
-                        _report_start(sink, progress, repair)
+                        _report_start(sink, progress, repair, held)
                     progress, repair, is_first = progress._replace(position=batch.position), Repair(), False
                     self._failing_since = None
                 if not self._options.follow and subscription.is_caught_up:
@@ -122,17 +126,33 @@ class Exporter:
             + sink.wording.other_identity.format(name=sink.name, identity=own.identity)
         )
 
+    def _held(self, progress: Progress) -> int | None:
+        """The overall number after which the export goes on, if the stored position is wrong."""
+        if progress.held is None:
+            return None
+        number = progress.held.number
+        if progress.held.is_certain or progress.position is None or self._reads_everything():
+            return number
+        try:
+            following = self._peek(start=number + 1)
+        except (CutError, TooOldError):
+            return None
+        return number if len(following) and following.overall_numbers[0] <= overall_number(progress.position) else None
+
+    def _reads_everything(self) -> bool:
+        return bool(self._source.identity) and not self._options.is_partial
+
     def _check_complete(self, stored: str | None, batch: Batch, repair: Repair) -> None:
         """A credential that has lost a grant would otherwise pass over messages for good."""
-        if self._options.is_partial or not self._source.identity or batch.position is None:
+        if not self._reads_everything() or batch.position is None:
             return
-        end, before = _number(batch.position), stored or self._options.start or f"{ALL_STREAMS}:0"
+        end, before = overall_number(batch.position), stored or self._options.start or f"{ALL_STREAMS}:0"
         if repair.gap:
             first = repair.gap.stop
         elif repair.discard_from is not None:
             first = repair.discard_from
         elif before.startswith(ALL_STREAMS):
-            first = _number(before) + 1
+            first = overall_number(before) + 1
         else:
             first = batch.overall_numbers[0] if len(batch) else end + 1
         if end + 1 - first > len(batch):
@@ -141,10 +161,14 @@ class Exporter:
                 f"run `quorate identity grant {self._source.identity} --all`, or pass --partial to leave them out"
             )
 
-    def _subscribe(self, sink: Sink, stored: str | None) -> tuple[Subscription, Batch, Repair]:
+    def _subscribe(self, sink: Sink, stored: str | None, held: int | None) -> tuple[Subscription, Batch, Repair]:
         """Returns a subscription that a node has accepted, its first batch, and what the operator has allowed."""
         options = self._options
-        if stored is None:
+        if held is not None:
+            following = held + 1
+        elif stored is not None:
+            following = overall_number(stored) + 1
+        else:
             try:
                 return *self._first_batch(**_arguments(options.start)), Repair()
             except TooOldError as error:
@@ -153,12 +177,13 @@ class Exporter:
                 ) from None
             except CutError as error:
                 raise _foreign("--start", error) from None
-        following, discard_from = _number(stored) + 1, None
+        discard_from = None
         try:
             try:
-                return *self._first_batch(after=stored), Repair()
+                return *(self._first_batch(after=stored) if held is None else self._after_row(sink, held)), Repair()
             except CutError as cut:
-                possible = self._first_lost(sink, cut, following - 1)
+                generation = cut.generation if held is None else None
+                possible = self._first_lost(sink, cut.start, generation, following - 1)
                 # The node may only have been unable to tell that nothing is lost.
                 if possible.start < following:
                     if options.discard_from is None or options.discard_from not in possible:
@@ -169,32 +194,45 @@ class Exporter:
                             ) from None
                         raise _cut(sink, possible) from None
                     following = discard_from = options.discard_from
-                return *self._first_batch(start=following, generation=cut.generation), Repair(discard_from)
+                return *self._first_batch(start=following, generation=generation), Repair(discard_from)
         except TooOldError as gap:
             target = options.skip_gap
-            if target is None or (target != "oldest" and _number(target) + 1 < max(following, gap.oldest or 0)):
+            if target is None or (target != "oldest" and overall_number(target) + 1 < max(following, gap.oldest or 0)):
                 raise _gap(following, gap, target) from None
         try:
             subscription, batch = self._first_batch(**_arguments(target))
         except (CutError, TooOldError) as error:
             raise _foreign("--skip-gap", error) from None
         if target != "oldest":
-            end = _number(target) + 1
+            end = overall_number(target) + 1
         else:
-            end = batch.overall_numbers[0] if len(batch) else _number(batch.position or stored) + 1
+            assert batch.position is not None
+            end = batch.overall_numbers[0] if len(batch) else overall_number(batch.position) + 1
         return subscription, batch, Repair(discard_from, range(following, end))
 
-    def _first_lost(self, sink: Sink, cut: CutError, stored: int) -> range:
+    def _after_row(self, sink: Sink, number: int) -> tuple[Subscription, Batch]:
+        """Subscribes without a position. The sink's row shows instead whether the cluster still has that history."""
+        row = sink.first_row(number, number)
+        newest = overall_number(self._peek(start="new").position or f"{ALL_STREAMS}:0")
+        # If retention has deleted the message, the subscription reports the gap.
+        with contextlib.suppress(TooOldError):
+            if newest < number or (row is not None and row != self._row_in_cluster(sink, number, None)):
+                cut = CutError(f"the cluster does not have the last message of {sink.name}")
+                cut.start = 1
+                raise cut
+        return self._first_batch(start=number + 1)
+
+    def _first_lost(self, sink: Sink, start: int, generation: int | None, stored: int) -> range:
         """The overall numbers of which one is the first that the cluster has lost.
 
         A node knows nothing of a history that a restore has undone, and then reports too early a cut. But a
         row with the entry, time and bytes of its message proves that the histories are equal up to there.
         """
         newest = self._peek(start="new")
-        end = min(stored, _number(newest.position or f"{ALL_STREAMS}:0"))
+        end = min(stored, overall_number(newest.position or f"{ALL_STREAMS}:0"))
         oldest = self._peek(start="oldest")
         deleted = min(end, oldest.overall_numbers[0] - 1) if len(oldest) else end
-        shared = cut.start - 1
+        shared = start - 1
         low = max(shared, deleted)
         high = end
         reach = _FIRST_REACH
@@ -203,13 +241,13 @@ class Exporter:
             middle = max((low + high) // 2, high - reach) + 1
             reach *= 2
             row = sink.first_row(middle, high)
-            if row and row == self._row_in_cluster(sink, row.overall_number, cut.generation):
+            if row and row == self._row_in_cluster(sink, row.overall_number, generation):
                 shared = low = row.overall_number
             else:
                 high = middle - 1
         return range(shared + 1, low + 2 + sink.expired(low + 1, end))
 
-    def _row_in_cluster(self, sink: Sink, number: int, generation: int) -> Row | None:
+    def _row_in_cluster(self, sink: Sink, number: int, generation: int | None) -> Row | None:
         found = self._peek(start=number, generation=generation)
         if not found:
             return None
@@ -243,16 +281,13 @@ def _arguments(place: str | None) -> dict[str, Any]:
     return {"after": place} if place and place.startswith(ALL_STREAMS) else {"start": place or 1}
 
 
-def _number(position: str) -> int:
-    """The overall number of the last message before a position."""
-    return int(position.split(":")[1])
-
-
 def _reader(source: Source) -> str:
     return f"as {source.identity}" if source.identity else "without a credential"
 
 
-def _report_start(sink: Sink, before: Progress, repair: Repair) -> None:
+def _report_start(sink: Sink, before: Progress, repair: Repair, held: int | None) -> None:
+    if held is not None:
+        report(f"{sink.name} and its stored position disagreed, so the export goes on after overall number {held}")
     if repair.discard_from is not None:
         report(sink.wording.discarded.format(name=sink.name, first=repair.discard_from))
     if gap := repair.gap:

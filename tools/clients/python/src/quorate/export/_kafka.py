@@ -3,13 +3,16 @@
 Each transaction writes its messages to the topic, and the position to the compacted topic `TOPIC.progress`. All
 exporters of a topic have one transactional id, so only the latest to initialise it can commit. Kafka also reports
 a timed-out transaction as fenced, so the exporter's number in the progress decides who may initialise it again.
+
+A transaction does not survive a broker's power loss as a whole: each topic can lose its end. The topic then counts,
+because that is what consumers read. Each position names the topic's last record, so that a difference is noticed.
 """
 
 import contextlib
 import itertools
 import math
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Message
 
@@ -18,8 +21,9 @@ from .._errors import Error
 from . import _records
 from ._brokers import LOGIN_ERRORS, Brokers, code
 from ._kafka_settings import read_settings, without_secrets
+from ._records import Record, Stored, Tail
 from ._report import RefusedError, report
-from ._sink import OutageError, Progress, Repair, Row, Sink, Source, Wording
+from ._sink import Held, OutageError, Progress, Repair, Row, Sink, Source, Wording, overall_number
 
 # The errors that waiting does not cure.
 _MISTAKES = (
@@ -36,10 +40,17 @@ _MISTAKES = (
 )
 # The time that a successor gets to store its number, before this exporter would fence it in turn.
 _SUCCESSOR_S = 2
-# Compaction spares the newest segment, which by default covers a week.
-_PROGRESS_SETTINGS = {"cleanup.policy": "compact", "segment.ms": "3600000"}
+_COMPACTED = {"cleanup.policy": "compact"}
+# Compaction spares the newest segment, which by default covers a week. Some hosted brokers refuse this setting.
+_HOURLY_SEGMENTS = {"segment.ms": "3600000"}
 _LANDMARK_ROWS = 4096
-_UNUSED = Progress(Source("", ""), 0, None)
+_UNUSED = Stored(Progress(Source("", ""), 0, None), None)
+# It is only written to be aborted. A compacted topic needs a key.
+_VOID: Record = ("void", None, [])
+
+
+def _progress_record(stored: Stored) -> Record:
+    return _records.PROGRESS_KEY, _records.encode_progress(stored), []
 
 
 class Kafka:
@@ -82,6 +93,10 @@ class _Topic:
         self._progress_topic = f"{topic}.progress"
         self._sets_aside = sets_aside
         self._record_bytes_max = 0
+        self._topic_id = ""
+        # The topic's last record, and the lowest offset that the next one can get unless the topic loses records.
+        self._tail: Tail | None = None
+        self._next_offset = 0
         # The offsets of some messages that no cut has discarded, by their overall numbers.
         self._landmarks: dict[int, int] = {}
         self.name = f"topic {topic}"
@@ -105,15 +120,15 @@ class _Topic:
         # Before the progress, which an exporter that starts meanwhile writes before any message.
         is_used = partitions > 0 and self._brokers.end(self._topic, IsolationLevel.READ_UNCOMMITTED) > 0
         has_progress_topic = self._brokers.partitions(self._progress_topic) > 0
-        progress = self._progress(IsolationLevel.READ_COMMITTED) if has_progress_topic else _UNUSED
-        if progress == _UNUSED and is_used:
+        stored = next(self._history(IsolationLevel.READ_COMMITTED), _UNUSED) if has_progress_topic else _UNUSED
+        if stored == _UNUSED and is_used:
             raise RefusedError(
                 f"{self.name} has been written to, but {self._progress_topic} has no position\nexport to another --topic"
             )
         # Partitions that are added later stay empty, and cannot be removed.
-        if progress == _UNUSED and partitions > 1:
+        if stored == _UNUSED and partitions > 1:
             raise RefusedError(f"{self.name} has {partitions} partitions, but only one keeps the order; use another --topic")
-        if progress.position is not None and not self._brokers.partitions(self._topic):
+        if stored.progress.position is not None and not self._brokers.partitions(self._topic):
             raise RefusedError(
                 f"{self.name} is gone\ncreate it to go on with the next message, "
                 f"or delete {self._progress_topic} to start again"
@@ -122,24 +137,29 @@ class _Topic:
             self._brokers.create(self._topic, {"cleanup.policy": "delete"})
         self._check_policy(self._topic, "delete", "all but the last message of each stream")
         if not has_progress_topic:
-            self._brokers.create(self._progress_topic, _PROGRESS_SETTINGS)
+            self._brokers.create(self._progress_topic, _COMPACTED | _HOURLY_SEGMENTS, _COMPACTED)
         self._check_policy(self._progress_topic, "compact", "the position")
-        return progress
+        self._topic_id = self._brokers.topic_id(self._topic)
+        return self._compare(stored, IsolationLevel.READ_COMMITTED)
 
     def claim(self, source: Source, opened: Progress, own: int | None) -> Progress | None:
         self._record_bytes_max = self._current_bytes_max()
         self._brokers.fence(f"quorate-export.{self._topic}", self._record_bytes_max)
         # Only now has the previous producer's last transaction ended for certain.
-        stored = self._progress(IsolationLevel.READ_UNCOMMITTED)
-        if stored.exporter == own:
-            return stored
-        if own is not None and stored.exporter > own:
-            return None
-        if stored.position is not None and stored.source != opened.source:
-            return None
-        claimed = Progress(source, stored.exporter + 1, stored.position)
-        self._commit([], claimed)
-        return claimed
+        self._abort_hanging_transactions()
+        stored = next(self._history(IsolationLevel.READ_UNCOMMITTED), _UNUSED)
+        found = stored.progress
+        if found.exporter != own:
+            if own is not None and found.exporter > own:
+                return None
+            if found.position is not None and found.source != opened.source:
+                return None
+            # The progress may have lost this exporter's number.
+            stored = stored._replace(progress=Progress(source, max(found.exporter, own or 0) + 1, found.position))
+            self._brokers.write({self._progress_topic: [_progress_record(stored)]})
+            self._brokers.commit()
+        self._next_offset = self._brokers.end(self._topic, IsolationLevel.READ_UNCOMMITTED)
+        return self._compare(stored, IsolationLevel.READ_UNCOMMITTED)
 
     def append(self, before: Progress, position: str, batch: Batch, values: list[bytes | None], repair: Repair) -> bool:
         room = self._record_bytes_max - _records.OVERHEAD_BYTES
@@ -154,7 +174,9 @@ class _Topic:
                 f"{refusals[0]}\nraise that setting, or run again with --set-aside, which writes a record without the value"
             )
         messages = _records.messages(batch, values, {batch.overall_numbers[index] for index in too_large})
-        self._commit(itertools.chain(_records.notices(repair), messages), before._replace(position=position))
+        records = [*_records.notices(repair), *messages]
+        if not self._commit(records, _records.last_mark(repair, batch), before._replace(position=position)):
+            return False
         for refusal in refusals:
             report(f"{refusal}\nits record has the kind `refused`, and no value")
         return True
@@ -202,25 +224,71 @@ class _Topic:
                     self._landmarks[item.overall_number] = offset
                 yield item
 
-    def _progress(self, isolation: IsolationLevel) -> Progress:
-        """The last committed progress. With READ_UNCOMMITTED, it first waits for the open transactions to end."""
+    def _compare(self, stored: Stored, isolation: IsolationLevel) -> Progress:
+        """Reads the topic's last record, and returns the progress that agrees with it."""
+        end = self._brokers.end(self._topic, isolation)
+        last = next(self._brokers.backwards(self._topic, end, _records.mark), None)
+        self._tail = None if last is None else Tail(self._topic_id, *last)
+        progress = stored.progress
+        if self._tail is None:
+            return progress._replace(position=self._position_of_empty_topic(stored))
+        mark = self._tail.mark
+        if stored.tail is not None:
+            return progress if stored.tail.mark == mark else progress._replace(held=Held(mark.number, True))
+        number = 0 if progress.position is None else overall_number(progress.position)
+        return progress if number == mark.number else progress._replace(held=Held(mark.number, number < mark.number))
+
+    def _position_of_empty_topic(self, stored: Stored) -> str | None:
+        """The position before the records that the topic has lost. Expired and deleted ones do not count."""
+        start = self._brokers.start(self._topic)
+        for progress, tail in itertools.chain([stored], self._history(IsolationLevel.READ_COMMITTED)):
+            if tail is None or tail.topic_id != self._topic_id or tail.offset < start:
+                return progress.position
+        raise RefusedError(
+            f"{self.name} has lost all its records, and {self._progress_topic} no longer says which they were\n"
+            "export to another --topic"
+        )
+
+    def _abort_hanging_transactions(self) -> None:
+        """A topic that has lost a commit marker would commit that transaction's remains together with the next one."""
+        topics = [topic for topic in (self._topic, self._progress_topic) if self._brokers.has_open_transaction(topic)]
+        if topics:
+            self._brokers.write({topic: [_VOID] for topic in topics})
+            self._brokers.abort()
+
+    def _history(self, isolation: IsolationLevel) -> Iterator[Stored]:
+        """The committed progress, newest first. With READ_UNCOMMITTED, it first waits for the open transactions to end."""
 
         def own(record: Message) -> Message | None:
             return record if record.key() == _records.PROGRESS_KEY.encode() else None
 
         end = self._brokers.end(self._progress_topic, isolation)
         for offset, record in self._brokers.backwards(self._progress_topic, end, own):
-            if (progress := _records.decode_progress(record.value())) is None:
+            if (stored := _records.decode_progress(record.value())) is None:
                 raise RefusedError(
                     f"another program or a newer exporter has written offset {offset} of {self._progress_topic}\n"
                     "upgrade the exporter, or export to another --topic"
                 )
-            return progress
-        return _UNUSED
+            yield stored
 
-    def _commit(self, records: Iterable[_records.Record], progress: Progress) -> None:
-        position: _records.Record = (_records.PROGRESS_KEY, _records.encode_progress(progress), [])
-        self._brokers.commit({self._topic: records, self._progress_topic: [position]})
+    def _commit(self, records: list[Record], mark: _records.Mark | None, progress: Progress) -> bool:
+        """Returns False, and commits nothing, if the topic has lost records. A producer can outlive its broker's restart."""
+        expected = self._next_offset + len(records) - 1
+        tail = self._tail if mark is None else Tail(self._topic_id, expected, mark)
+        offsets = self._brokers.write(
+            {self._topic: records, self._progress_topic: [_progress_record(Stored(progress, tail))]}
+        )
+        # Kafka accepts a transaction only after it has written the commit marker of the previous one.
+        reached = offsets[self._topic] if records else self._brokers.end(self._topic, IsolationLevel.READ_UNCOMMITTED) - 1
+        if reached < expected:
+            self._brokers.abort()
+            return False
+        self._brokers.commit()
+        self._tail = tail
+        if records:
+            # The commit marker takes an offset too.
+            self._next_offset = reached + 2
+        return True
 
     def _check_policy(self, topic: str, expected: str, at_risk: str) -> None:
         if (policy := self._brokers.setting(topic, "cleanup.policy")) != expected:

@@ -4,6 +4,7 @@ import json
 import re
 import zlib
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from confluent_kafka import Message
 
@@ -19,6 +20,29 @@ _MESSAGE_KINDS = (b"json", b"bytes", b"refused")
 Headers = list[tuple[str, str | bytes | None]]
 # The key, the value and the headers.
 Record = tuple[str | None, bytes | None, Headers]
+
+
+class Mark(NamedTuple):
+    """Identifies a record by the last overall number that it accounts for. A cut or a gap has the time 0."""
+
+    number: int
+    timestamp_ns: int
+
+
+class Tail(NamedTuple):
+    """The topic's last record when a position was stored."""
+
+    topic_id: str
+    # At least. Another program's records may have come between.
+    offset: int
+    mark: Mark
+
+
+class Stored(NamedTuple):
+    """A record of the progress topic. It has no tail if the topic had no record, or if 0.1.8 has written it."""
+
+    progress: Progress
+    tail: Tail | None
 
 
 def checksum(data: bytes) -> bytes:
@@ -71,7 +95,7 @@ def _notice(kind: str, **numbers: int) -> Record:
 
 def parse(record: Message) -> Row | int | None:
     """Returns a message's row, or the number of a cut. A gap, or a record that another program has written, is None."""
-    headers = {name: value for name, value in dict(record.headers() or []).items() if isinstance(value, bytes)}
+    headers = _headers(record)
     try:
         number = int(headers["overall_number"])
         if headers["kind"] in _MESSAGE_KINDS:
@@ -81,12 +105,40 @@ def parse(record: Message) -> Row | int | None:
         return None
 
 
-def encode_progress(progress: Progress) -> bytes:
+def mark(record: Message) -> Mark | None:
+    """Returns None for a record that another program has written."""
+    match parse(record):
+        case Row() as row:
+            return Mark(row.overall_number, row.timestamp_ns)
+        case int(cut):
+            return Mark(cut - 1, 0)
+    headers = _headers(record)
+    last = headers.get("last_overall_number", b"")
+    return Mark(int(last), 0) if headers.get("kind") == b"gap" and re.fullmatch(rb"[0-9]{1,20}", last) else None
+
+
+def last_mark(repair: Repair, batch: Batch) -> Mark | None:
+    """The mark of the last record among the notices of `repair` and the messages of `batch`."""
+    if len(batch):
+        return Mark(batch.overall_numbers[-1], batch.timestamps_ns[-1])
+    if repair.gap:
+        return Mark(repair.gap[-1], 0)
+    return None if repair.discard_from is None else Mark(repair.discard_from - 1, 0)
+
+
+def _headers(record: Message) -> dict[str, bytes]:
+    return {name: value for name, value in dict(record.headers() or []).items() if isinstance(value, bytes)}
+
+
+def encode_progress(stored: Stored) -> bytes:
+    progress = stored.progress
     fields = {"version": _VERSION, **progress.source._asdict(), "exporter": progress.exporter, "position": progress.position}
+    if tail := stored.tail:
+        fields["tail"] = {"topic_id": tail.topic_id, "offset": tail.offset, **tail.mark._asdict()}
     return json.dumps(fields).encode()
 
 
-def decode_progress(value: bytes | None) -> Progress | None:
+def decode_progress(value: bytes | None) -> Stored | None:
     """Returns None unless this version of the exporter could have written the value."""
     try:
         fields = json.loads(value or b"")
@@ -100,5 +152,10 @@ def decode_progress(value: bytes | None) -> Progress | None:
             "exporter": int(exporter),
             "position": str() | None as position,
         } if version == _VERSION and (position is None or re.fullmatch(r"\*:[0-9]{1,20}:[0-9a-f]+", position)):
-            return Progress(Source(cluster, identity), exporter, position)
+            progress = Progress(Source(cluster, identity), exporter, position)
+            match fields.get("tail"):
+                case None:
+                    return Stored(progress, None)
+                case {"topic_id": str(topic_id), "offset": int(offset), "number": int(number), "timestamp_ns": int(time)}:
+                    return Stored(progress, Tail(topic_id, offset, Mark(number, time)))
     return None

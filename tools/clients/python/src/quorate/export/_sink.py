@@ -20,10 +20,25 @@ class Source(NamedTuple):
     identity: str
 
 
+def overall_number(position: str) -> int:
+    """The overall number of the last message before a position."""
+    return int(position.split(":")[1])
+
+
+class Held(NamedTuple):
+    """The last overall number that a sink has, where its position says otherwise."""
+
+    number: int
+    # If not, the position may only have passed over messages that the exporter could not read.
+    is_certain: bool
+
+
 class Progress(NamedTuple):
     source: Source
     exporter: int
     position: str | None
+    # Only for a sink whose messages and position can lose their ends separately.
+    held: Held | None = None
 
 
 class Repair(NamedTuple):

@@ -100,7 +100,6 @@ public final class Client implements AutoCloseable {
    *
    * @throws DeniedException if the credential is unusable or refused
    * @throws ReplacedException if yet another client has opened the session meanwhile
-   * @throws UnavailableException if the cluster is below feature level 5
    */
   public static Takeover<Client> openSession(Config config, String name)
       throws InterruptedException {

@@ -60,7 +60,7 @@ final class NativeLoader {
     try {
       return Native.interfaceVersion() == Native.INTERFACE_VERSION;
     } catch (UnsatisfiedLinkError missing) {
-      // The library of 0.1.2 has no version.
+      // The file is some other library.
       return false;
     }
   }

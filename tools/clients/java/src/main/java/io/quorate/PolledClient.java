@@ -110,8 +110,7 @@ public final class PolledClient implements AutoCloseable {
    * client, a poll that does not wait may {@linkplain Config#withGather gather} more first.
    *
    * @return the positive id that its answer will carry, or {@link #AGAIN}
-   * @throws NotSentException if the command exceeds the cluster's size limit, or has a deadline
-   *     while the cluster is below feature level 8
+   * @throws NotSentException if the command exceeds the cluster's size limit
    * @throws SessionEndedException if the session has ended
    */
   public long send(byte[] command) {
