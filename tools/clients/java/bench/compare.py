@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compare the Java clients with the Rust clients, in alternating rounds on one group of three nodes.
 
-`polled` is PolledClient beside HostClient, and `shared` is Client beside quorate::Client. Commands have 32 bytes.
+`polled` is PolledClient beside UdpClient, and `shared` is Client beside quorate::Client. Commands have 32 bytes.
 Latency has one in flight. Throughput is that of the median burst of 32 windows. Each ratio is Java to Rust, and the
 median of the rounds' ratios. Build the jar first, with `mvn package` and the same profile.
 """
