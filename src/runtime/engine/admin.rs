@@ -203,7 +203,7 @@ impl<E: Environment> Engine<E> {
     /// node can go back to an older release. In a new or finalized cluster the call changes nothing.
     ///
     /// # Errors
-    /// [`AdminError::Refused`] if a member or a connected edge runs an older release, or if a
+    /// [`AdminError::Refused`] if a member runs an older release, or if a
     /// member has not responded within `timeout`. After [`AdminError::TimedOut`] the cluster may
     /// still finalize the upgrade.
     pub fn finalize_upgrade(&self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
