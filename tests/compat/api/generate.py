@@ -399,7 +399,9 @@ class Api:
             body = " ".join(self.required(name, member) for member in required)
             where = f" where Self: {self.bounds(inner['bounds'])}" if inner["bounds"] else ""
             parameters = angled(lifetimes + others + [f"T: {name}"])
-            return f"struct Own<T>(T); {'unsafe ' * inner['is_unsafe']}impl{parameters} {name} for Own<T>{where} {{ {body} }}"
+            return (
+                f"struct Own<T>(T); {'unsafe ' * inner['is_unsafe']}impl{parameters} {name} for Own<T>{where} {{ {body} }}"
+            )
 
         def method(member):
             self.self_type = "This"
