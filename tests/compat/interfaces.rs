@@ -1,4 +1,4 @@
-//! The names that scripts, dashboards and configuration files use still exist. The last release has lists of them, one item a line.
+//! The names that scripts, dashboards and configuration files use still exist. The last release lists them, one item a line.
 //!
 //! With `QUORATE_WRITE_LISTS=DIR`, the tests write the lists of this build to `DIR`, for a new release. Write `routes.txt` and
 //! `exit-codes.txt` by hand, and remove the status keys that depend on timing.

@@ -60,7 +60,7 @@ state! {
 
 impl Script {
     fn note(&mut self, cx: &Cx<'_, Self>, value: u64) {
-        let noted = cx.sequence.0 << 8 ^ cx.session.0 ^ value;
+        let noted = (cx.sequence.0 << 8) ^ cx.session.0 ^ value;
         self.trail.update(|trail| *trail = trail.wrapping_mul(0x0100_0000_01b3) ^ noted);
     }
 }
