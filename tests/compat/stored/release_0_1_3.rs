@@ -132,6 +132,7 @@ pub(super) mod fix {
 
     /// `after_reset` has the fields of each message that follows a Logon with a reset.
     pub(crate) fn assert_exchange_continues(release: &str, after_reset: &[&str]) {
+        crate::group::allow_errors!(FIX_MESSAGES_LOST);
         let mut fixture = Fixture::unpack(release, "exchange", &["node-0.toml"]);
         fixture.assert_example_replays(EXCHANGE);
 

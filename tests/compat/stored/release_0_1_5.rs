@@ -95,6 +95,7 @@ pub(super) mod examples {
     }
 
     pub(crate) fn assert_calls_stay_held(release: &str) {
+        crate::group::allow_errors!(CALLS_HELD);
         let payouts = Example("payouts");
         let mut fixture = Fixture::unpack(release, "payouts", &["node-0.toml"]);
         fixture.assert_example_replays(payouts);
