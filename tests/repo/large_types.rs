@@ -5,12 +5,12 @@ use super::source::sources;
 
 /// Each type, the folder of its `impl` blocks, and its number of methods. Only ever lower a number.
 const LARGE_TYPES: [(&str, &str, usize); 6] = [
-    ("Core", "src/engine/replica", 358),
+    ("Core", "src/engine/replica", 353),
     ("Election", "src/engine/control/election", 191),
     ("Turn", "src/engine/machine/fix", 140),
-    ("Controller", "src/engine/control/controller", 98),
-    ("State", "src/engine/machine/session", 119),
-    ("World", "src/sim", 196),
+    ("Controller", "src/engine/control/controller", 97),
+    ("State", "src/engine/machine/session", 116),
+    ("World", "src/sim", 195),
 ];
 
 /// The edge simulator has a `World` of its own.

@@ -141,7 +141,7 @@ fn what_was_captured_on_an_older_lane_changes_nothing_on_the_next() {
     world.recording = Some(Vec::new());
     let user = world.add_user(|_| {});
     open(&mut world);
-    let mut payloads = payloads(40, 300, 4);
+    let mut payloads = payloads(200, 300, 4);
     send_all(&mut world, user, &payloads, 1);
     // The same node, another lane.
     world.host.lanes.close_all();

@@ -406,7 +406,7 @@ shared_words! {
     failed_hook_code,
     /// 1 if this node packs commands into runs while it leads (core).
     packs_runs,
-    /// Always 0.
+    /// Always 0 (core).
     run_found,
     /// The feature level at which the cluster began, or 0 if the log does not record it (core).
     founding_level,

@@ -163,7 +163,8 @@ fn repaired_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> boo
         assert!(swapped.unwrap()[0].kept_at.is_some());
         rig.fill_to(SEGMENT + 40_000);
         rig.sync_all();
-        let hot = rig.hot_payload(SEGMENT);
+        let mut hot = rig.hot_payload(SEGMENT);
+        hot[(rig.tail().position.0 - SEGMENT) as usize..].fill(0); // stale bytes of a reused segment
         assert!(rig.payload(SEGMENT) == hot, "what is on the disk is what is in memory");
     }
     rig.power_loss(stops_after);

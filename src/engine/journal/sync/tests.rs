@@ -44,7 +44,9 @@ fn segment_files_match_the_hot_tier() {
     // Compare the segments that are still in the hot tier.
     for base in [SEGMENT, 2 * SEGMENT] {
         let durable = rig.payload(base);
-        let hot = rig.hot_payload(base);
+        let mut hot = rig.hot_payload(base);
+        // A reused hot segment has stale bytes after its frames, which must not reach the disk.
+        hot[(tail.position.0 - base).min(SEGMENT) as usize..].fill(0);
         assert!(durable == hot, "segment {base:#x}");
     }
 }

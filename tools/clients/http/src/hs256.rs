@@ -1,4 +1,5 @@
-//! Lets `jsonwebtoken` sign with `ring`, which TLS uses anyway. Each of its own providers would add a second cryptography library.
+//! Lets `jsonwebtoken` sign with `ring`, which TLS uses anyway. Each of its own providers would
+//! add a second cryptography library.
 
 use jsonwebtoken::Algorithm;
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
