@@ -35,8 +35,8 @@ pub fn read_to_string(reader: impl Read, bytes_max: usize) -> io::Result<String>
 }
 
 /// As [`read_to_string`], but replaces invalid bytes. It is for files that come from other systems and whose
-/// values are ASCII, so that a
-/// comment in another encoding does not keep a node or a gateway from starting.
+/// values are ASCII, so that a comment in another encoding does not keep a node or a
+/// gateway from starting.
 ///
 /// # Errors
 /// As [`read_to_string`].
