@@ -32,7 +32,7 @@ use group::polling::eventually;
 use group::{Folder, Group, PATIENCE, SMALL, err, out, quorate};
 use location::Location;
 
-/// The event of a node that has started.
+/// A node reports this event once or twice at each start.
 const STARTED: &str = "Q-1191";
 /// Longer than one datagram.
 const COMMAND_BYTES: usize = 2000;
@@ -75,6 +75,13 @@ fn start_released_nodes(group: &mut Group, level: u64) {
         group.start_node_as(node, last_release::quorate(), &[]);
     }
     wait_until_current(group);
+    // After a restore, the other members are observers until the leader has promoted them.
+    eventually("all members to vote", || {
+        let listed = succeeded(&group.run(0, "members", &["--json"]));
+        let list: Value = serde_json::from_str(&listed).unwrap();
+        let members = list["members"].as_array().unwrap();
+        members.iter().all(|member| member["role"] == "voter").then_some(()).ok_or(listed)
+    });
     wait_for_level(group, level);
 }
 
@@ -426,7 +433,8 @@ fn restart_tells_a_cluster_below_level_9_to_finalize_first() {
     succeeded(&released(&group, 0, "upgrade finalize").output().unwrap());
     wait_for_level(&mut group, 10);
     succeeded(&group.run(0, "restart", &["--cluster"]));
-    assert_eq!(starts(&group), before.map(|count| count + 1));
+    let after = starts(&group);
+    assert!((0..3).all(|node| after[node] > before[node]), "{before:?}, {after:?}");
 }
 
 /// Sends lines that a leader packs if it may.

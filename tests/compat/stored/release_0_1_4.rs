@@ -154,7 +154,7 @@ pub(super) mod examples {
         let answer = payouts.ok(&fixture.group, 0, &["query"], &fixture.expected("query"));
         assert_eq!(answer, fixture.expected("answer"));
         fixture.wait_for_output("status --config node-0.toml", "\nlimit_timers_max 800000 ");
-        fixture.wait_for_output("status --config node-0.toml", "\nlimit_events_max 65536 ");
+        fixture.wait_for_output("status --config node-0.toml", "\nlimit_events_max 524288 ");
         fixture.assert_nothing_was_repaired();
     }
 }
