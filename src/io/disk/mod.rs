@@ -19,5 +19,6 @@ pub(super) mod recyclable;
 pub mod set_aside;
 #[cfg(any(test, feature = "rigs"))]
 pub mod test_directory;
+pub(super) mod uncounted;
 #[doc(hidden)]
 pub mod unfinished;

@@ -24,6 +24,7 @@ use crate::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place
 use crate::disk::files::{FileDisk, Held};
 use crate::disk::links;
 use crate::disk::ownership::{Owner, ROOT};
+use crate::disk::uncounted::uncounted_bytes;
 use crate::process::background;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::Position;
@@ -378,7 +379,7 @@ pub(crate) fn host(path: &Path) -> impl FnOnce(io::Error) -> HotTierError {
 /// Any I/O error.
 pub fn free_bytes(path: &Path) -> io::Result<u64> {
     let found = usage(path)?;
-    Ok(found.f_bavail * found.f_frsize)
+    Ok((found.f_bavail * found.f_frsize).saturating_sub(uncounted_bytes(path)))
 }
 
 /// Locks the tier and reads its identity; writes `id` if it has none.
