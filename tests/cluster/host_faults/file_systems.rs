@@ -173,7 +173,8 @@ fn backup_and_slice_that_fit_are_written(kind: &str) {
     let fits = |bytes: u64, writer: &dyn Fn(&Path) -> Output, name: &str| {
         // The node may still be allocating a segment ahead.
         group.wait(name, || {
-            let _ = fs::remove_file(data.join(FILLER));
+            // XFS would free the space of a deleted filler only after the next one has its size.
+            File::create(data.join(FILLER)).unwrap();
             leave_free(&data, reserve + bytes + SLACK_BYTES);
             let output = writer(&data.join(name));
             print!("{}", err(&output));

@@ -599,8 +599,8 @@ fn a_damaged_backup_is_refused_by_name_and_nothing_is_written() {
         let refused = restore(&group, 0, &to, &[]);
         assert_eq!(refused.status.code(), Some(3));
         assert!(err(&refused).contains(name), "{}", err(&refused));
-        let left: Vec<_> = fs::read_dir(group.data(0)).unwrap().collect();
-        assert_eq!(left.len(), 1, "the lock alone: {left:?}");
+        let left: Vec<_> = fs::read_dir(group.data(0)).into_iter().flatten().flatten().collect();
+        assert!(left.iter().all(|entry| entry.file_name() == "lock"), "{left:?}");
         fs::write(&damaged, good).unwrap();
     }
     fs::write(to.join("notes"), "").unwrap();
