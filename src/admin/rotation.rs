@@ -31,7 +31,7 @@ pub struct MemberKeys {
     /// Only the leader knows them, while its certificate is not from its newest authority.
     #[serde(default)]
     pub edges_without_authority: Vec<EdgeWithoutAuthority>,
-    /// The removed members in this node's list. `None` below feature level 6.
+    /// The removed members in this node's list. `None` until the node has joined the cluster.
     pub removed: Option<Vec<u16>>,
     /// The removed members that may hold the group and client keys that stay in use.
     #[serde(default)]

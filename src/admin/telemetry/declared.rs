@@ -175,7 +175,7 @@ events! {
         if all { "That was its whole log, and the part after the histories diverged is lost" }
         else { "They are lost, and clients may have had replies for them" };
     always_follower() => ALWAYS_FOLLOWER
-        "DELTACONTROL_ALWAYS_SLAVE=YES: this process never leads. From feature level 7, it votes \
+        "DELTACONTROL_ALWAYS_SLAVE=YES: this process never leads. It votes \
          only while the nodes without this mode are a majority";
     overwrite_used(peer: NodeId, generation: Generation) => STARTUP_OVERWRITE_USED
         "DELTACONTROL_SLAVE_STARTUPOVERWRITE=YES: this node cannot join generation {generation}, \

@@ -183,7 +183,7 @@ impl GroupConstants {
         self
     }
 
-    /// Excludes the durability levels from comparisons. Needs feature level 4.
+    /// Excludes the durability levels from comparisons.
     pub(crate) const fn durability_by_log(mut self) -> Self {
         self.0[Constant::LeaderRung as usize] = BY_LOG;
         self.0[Constant::FollowerRung as usize] = BY_LOG;

@@ -26,11 +26,8 @@ pub enum Datagram {
     IntakeLimit(NodeId, u64),
     /// Only in a group with sites.
     Progress(NodeId, ProgressReport),
-    /// Only at feature level 5.
     Room(NodeId, RoomReport),
-    /// Only at feature level 6.
     Stall(NodeId, StallNotice),
-    /// Only at feature level 7.
     Discard(NodeId, DiscardReport),
     /// Only at feature level 8.
     History(NodeId, Statement),
@@ -56,7 +53,6 @@ pub struct Sender {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Release {
     pub(crate) feature_level: u64,
-    /// `None` below feature level 2.
     pub(crate) service_versions: Option<VersionRange>,
     /// The node has stored the marker of a finalized upgrade to `feature_level`.
     pub(crate) finalizing: bool,

@@ -1,4 +1,4 @@
-//! A message between the programs on two nodes, and the limit on their rate. Only at feature level 7.
+//! A message between the programs on two nodes, and the limit on their rate.
 
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 

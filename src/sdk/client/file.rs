@@ -28,8 +28,7 @@ use quorate_client::{
 use quorate_machine::service::ServiceKind;
 
 const FILE_BYTES_MAX: usize = 64 * 1024;
-/// Starts the comment from which programs before 0.1.4 learn the built-in service. Later ones ask the
-/// cluster, and fall back on it only if the nodes are older too.
+/// Starts the comment that names the built-in service.
 const SERVICE_LINE: &str = "# service:";
 /// How long a new session waits for the members' DNS names.
 const RESOLVE_MAX: Duration = Duration::from_secs(5);

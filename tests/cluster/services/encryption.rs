@@ -158,8 +158,7 @@ fn running_group_switches_and_rotates_keys_without_losing_a_command() {
         std::thread::sleep(Duration::from_millis(10));
     };
     beside(load, || {
-        let changed = key(&group, 0, &["encryption", "on"]);
-        assert!(err(&changed).contains("locks out older clients"), "{}", err(&changed));
+        key(&group, 0, &["encryption", "on"]);
         assert!(out(&key(&group, 1, &["reload"])).contains("encryption on"));
         wait_for_modes(&mut group, &["between_nodes", "on", "between_nodes"]);
         for step in [&["reload"][..], &["add"], &["use", "2"], &["remove", "1"]] {

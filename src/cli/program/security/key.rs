@@ -47,9 +47,6 @@ pub(crate) struct EncryptionArgs {
     config: ConfigFlags,
 }
 
-const LOCKOUT_WARNING: &str = "warning: encryption locks out older clients and nodes: \
-    release 0.1.0 can neither connect nor read this key file";
-
 #[derive(clap::Args)]
 pub(crate) struct KindArgs {
     #[command(flatten)]
@@ -130,18 +127,17 @@ pub(crate) fn run(args: &Args) -> Outcome {
 }
 
 fn set_encryption(args: &EncryptionArgs) -> Outcome {
-    let (mode, warning) = if args.mode == "on" {
-        (Encryption::Required, LOCKOUT_WARNING)
-    } else {
-        let warning = "warning: clients never stop encrypting by themselves; restart them with a \
-                       new file from `quorate key clients`";
-        (Encryption::Off, warning)
-    };
+    let mode = if args.mode == "on" { Encryption::Required } else { Encryption::Off };
     let done = rewrite(&args.config, |keys| {
         keys.set_encryption(mode);
         Ok(format!("encryption is {} in the key file", mode.name()))
     })?;
-    complain(&warning);
+    if mode == Encryption::Off {
+        complain(
+            &"warning: clients never stop encrypting by themselves; restart them with a new file \
+              from `quorate key clients`",
+        );
+    }
     Ok(done)
 }
 

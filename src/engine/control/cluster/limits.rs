@@ -4,7 +4,7 @@
 //!
 //! * The leader raises a limit only while every member responds, and has reported enough room.
 //! * A report counts only for the process that sent it, because the next one may have less room.
-//! * A node reports only at feature level 5, and only while it has more room than a limit needs.
+//! * A node reports only while it has more room than a limit needs.
 
 use std::sync::Arc;
 
@@ -26,10 +26,6 @@ const _: () = assert!(LimitId::COUNT <= GroupConstants::COUNT);
 /// Why a limit is not raised.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LimitRefusal {
-    #[error(
-        "raising this limit needs a finalized upgrade (feature level {0}); run `quorate upgrade finalize`"
-    )]
-    NotFinalized(u64),
     #[error("the limit is {0}, and a limit cannot be lowered")]
     Lower(u64),
     #[error("the highest possible value is {0}")]

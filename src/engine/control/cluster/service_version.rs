@@ -11,7 +11,7 @@ pub enum VersionRefusal {
     Lower(u32),
     #[error("node {0} does not respond; start it or remove it from the cluster")]
     Absent(NodeId),
-    #[error("node {0} has not reported its service versions (feature level 2); upgrade it")]
+    #[error("node {0} has not reported its service versions yet; try again")]
     Unreported(NodeId),
     #[error("the build on node {0} runs {1} of the service; upgrade it first")]
     Unable(NodeId, VersionRange),

@@ -1,5 +1,5 @@
 //! Tells the leader what a member has discarded, so that the leader's events show what a recovery has
-//! lost. The member repeats its report until the leader sends it back. Only at feature level 7.
+//! lost. The member repeats its report until the leader sends it back.
 
 use zerocopy::{FromBytes, FromZeros};
 

@@ -1,4 +1,4 @@
-//! Decides which client of a session may use it, from feature level 5 on.
+//! Decides which client of a session may use it.
 //!
 //! A client that claims a session, with a ticket or a name, is welcomed only after a [`HolderRecord`]
 //! that names it has been applied. The leader closes the session's channel when it appends that record, and opens

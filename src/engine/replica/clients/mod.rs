@@ -10,7 +10,7 @@
 //! * A query is answered only after its read index is applied, and a majority has echoed a timestamp
 //!   that was sent after the query arrived (`ReadIndex`, Raft thesis §6.4).
 //! * A session is resumed only with its nonce, and with the credential that opened it.
-//! * From feature level 5, a replaced client gets no channel, and a resent command gets a stored reply
+//! * A replaced client gets no channel, and a resent command gets a stored reply
 //!   only if it has the same bytes.
 
 mod early;

@@ -1,4 +1,4 @@
-//! Compares resent commands with the applied ones, from feature level 5 on, and returns the stored
+//! Compares resent commands with the applied ones, and returns the stored
 //! replies to a client that has taken a session over.
 //!
 //! # Invariants
