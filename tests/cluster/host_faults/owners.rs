@@ -93,6 +93,8 @@ fn node_starts_after_root_has_restored_a_backup() {
     assert_user_owns_all_in(&backup);
     for directory in [Some((USER, GROUP, 0o700)), Some((0, GROUP, 0o775)), None] {
         fs::remove_dir_all(group.data(0)).unwrap();
+        // Root does not trust the hot tier of a user who no longer owns the data.
+        fs::remove_dir_all(group.hot(0)).unwrap();
         directory.inspect(|access| create_directory(group.data(0), *access));
         succeeded(&group.run(0, "recover", &["--yes", "--from", backup.to_str().unwrap()]));
         assert_runs_as_user(&group);
