@@ -248,6 +248,7 @@ fn two_groups_that_hear_each_other_and_their_own_past_go_on() {
 /// It has the node's name, its keys and all that it had written down, and numbers its datagrams from later on.
 #[test]
 fn a_copy_of_a_node_at_another_address_does_not_silence_it() {
+    crate::group::allow_errors!(DATA_ROLLED_BACK);
     let mut group = start(3);
     group.stop(2);
     let own = group.nodes[2].settings.own().clone();

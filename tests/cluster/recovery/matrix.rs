@@ -87,6 +87,8 @@ impl Case {
     }
 
     fn run(self) {
+        crate::group::allow_forked_histories();
+        crate::group::allow_errors!(CORRUPTION_FOUND, DATA_ROLLED_BACK, REPAIR_FAILED);
         let (mut group, first) = grown(3, &[]);
         lead(&mut group, 0);
         match self.peers {
@@ -156,8 +158,6 @@ fn number(variable: &str, default: u64) -> u64 {
 
 #[test]
 fn acknowledged_commands_survive_combined_faults() {
-    crate::group::allow_forked_histories();
-    crate::group::allow_errors!(CORRUPTION_FOUND, DATA_ROLLED_BACK, REPAIR_FAILED);
     let seed = number("QUORATE_RECOVERY_SEED", 1);
     let mut random = Prng::new(seed);
     let mut cases = Case::all();

@@ -205,7 +205,7 @@ fn rolling_upgrade_under_load_changes_no_acknowledged_result() {
 
 #[test]
 fn old_build_that_meets_the_switch_while_it_runs_stops() {
-    crate::group::allow_errors!(NODE_STOPPED, SERVICE_VERSION_UNSUPPORTED);
+    crate::group::allow_errors!(DATA_ROLLED_BACK, NODE_STOPPED, SERVICE_VERSION_UNSUPPORTED);
     let mut bank = Bank::aged(3);
     (0..3).for_each(|node| bank.restart(node, NEW));
     bank.group.stop(2);

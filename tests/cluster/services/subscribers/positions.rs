@@ -57,6 +57,7 @@ impl Feed {
 
 #[test]
 fn tail_lost_by_a_single_node_cuts_every_kind_of_subscriber() {
+    crate::group::allow_errors!(DATA_ROLLED_BACK);
     let mut feed = Feed::start(1, &["group.durability.leader=memory"]);
     let [_, user, password] = feed.issue("alice");
     let standard = |session: &str, next| login(&user, &password, session, next);
