@@ -145,6 +145,7 @@ quorate-log verify node-1";
 
 #[test]
 fn bad_command_is_undone() {
+    crate::group::allow_forked_histories();
     Runbook::start(3, SMALL)
         .follow(BACKUP, "Back up")
         .shell(FILL_ARCHIVE)
