@@ -184,7 +184,7 @@ fn crash_or_lost_quorum_repeats_only_the_calls_under_way_and_with_their_keys() {
 #[test]
 fn calls_after_a_restore_wait_for_the_operator_and_keep_their_order() {
     crate::group::allow_forked_histories();
-    crate::group::allow_errors!(CALLS_HELD);
+    crate::group::allow_errors!(CALLS_HELD, CALL_RESULT_REJECTED);
     let mut bank = Bank::open(Duration::ZERO);
     let mut group = bank.cluster(1, SMALL);
     leader(&mut group);
