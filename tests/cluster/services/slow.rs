@@ -301,6 +301,7 @@ fn slow_queries_and_local_reads_of_a_lone_node_run_once_each() {
 
 #[test]
 fn stop_fails_while_the_core_is_in_a_query() {
+    crate::group::allow_errors!(NODE_STOPPED);
     let service = Sluggish::default();
     let (group, _nodes, client) = start(1, CALM, &service);
     let _total = client.query(&Query::Total);
