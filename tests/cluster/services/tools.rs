@@ -142,12 +142,12 @@ fn driven_commands_are_replayed_only_to_another_cluster() {
     drive(LEDGER.command(), &group, &replay, [90, 10]);
     assert_eq!(LEDGER.ok(&other, 0, &["query"], "90"), "5\n");
 
-    // These two lines work in release 0.1.4. The first is a whole `Transfer` in postcard.
+    // The first line is a whole `Transfer` in postcard.
     let bench = || Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
     let load = format!("{own} --input load --rates 10 --seconds 0.1 --allow-rejections");
-    for (line, counts) in [("\x01\x01\x02\x03", [1, 0]), ("raw", [0, 1])] {
+    for (line, counts) in [("01010203", [1, 0]), ("726177", [0, 1])] {
         fs::write(group.path().join("load"), line).unwrap();
-        drive(bench(), &group, &load, counts);
+        drive(bench(), &group, &format!("{load} --format hex"), counts);
     }
     fs::write(group.path().join("load"), r#"{"Opne":{}}"#).unwrap();
     let text = printed(bench(), &group, &format!("drive {load}"));
