@@ -201,6 +201,7 @@ impl NodeSettings {
     }
 
     /// The feature levels that the data directory shows to be in use.
+    #[must_use]
     pub fn levels(&self, markers: &LevelMarkers) -> FeatureLevels {
         let has_marker = |level| markers.used.contains(&level);
         let mut levels =

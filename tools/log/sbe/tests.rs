@@ -304,7 +304,7 @@ fn schema_file_in_another_encoding_is_refused_with_its_line() {
     let latin1 = b"<?xml version='1.0' encoding='ISO-8859-1'?>\n<!-- \xA3 -->\n<a/>".to_vec();
     let unmarked = TRADING.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (bytes, cause) in [(latin1, "line 2: invalid UTF-8"), (unmarked, "line 1: found a NUL")] {
-        let error = load(&[("schema.xml", &bytes)]).err().unwrap().to_string();
+        let error = load(&[("schema.xml", &bytes)]).err().unwrap();
         assert!(error.contains(&format!("schema.xml: {cause}")), "{error}");
     }
 }

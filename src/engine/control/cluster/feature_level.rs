@@ -370,7 +370,7 @@ mod tests {
                 Output::Store(Record::FeatureLevel(level)) => Some(level),
                 _ => None,
             });
-            assert_eq!(Vec::from_iter(markers), Vec::from_iter((stored + 1).max(3)..=9));
+            assert!(markers.eq((stored + 1).max(3)..=9), "from level {stored}");
             assert_eq!(levels.in_use(), stored.max(9));
         }
     }

@@ -86,7 +86,7 @@ impl Machine for Script {
         let mut reply = self.trail.get().to_string();
         for step in steps {
             match step {
-                Step::Put(key, value) => _ = self.values.insert(key, value),
+                Step::Put(key, value) => self.values.insert(key, value),
                 Step::Remove(key) => _ = self.values.remove(&key),
                 Step::Reply(bytes) => reply += &"r".repeat(bytes.into()),
                 Step::Schedule { first, count, millis } => {
@@ -95,7 +95,7 @@ impl Machine for Script {
                     }
                 }
                 Step::Cancel { first, count } => {
-                    (first..first + count).for_each(|id| cx.cancel(id))
+                    (first..first + count).for_each(|id| cx.cancel(id));
                 }
                 Step::Emit(count) => (0..count).for_each(|event| cx.emit(&event)),
                 Step::EmitWithKey(key) => cx.emit_with_key(key.into(), &0),

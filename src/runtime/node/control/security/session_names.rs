@@ -134,16 +134,16 @@ impl NameHandler {
                  identity issue --replace --hold-names {identity}` first"
             ))
         })?;
-        self.propose([NameChange::Keep { row, identity, credential: id.0, nonce }], by, core)
+        Ok(self.propose([NameChange::Keep { row, identity, credential: id.0, nonce }], by, core))
     }
 
     pub(crate) fn end(&self, used_ns: u64, rows: &RowIds, by: Who, core: &CoreLink) -> Answer {
         let end = |&row: &u64| NameChange::End { row, used: Timestamp(used_ns) };
-        self.propose(rows.0.iter().map(end), by, core)
+        Ok(self.propose(rows.0.iter().map(end), by, core))
     }
 
     pub(crate) fn set_expired(&self, rule: ExpiredNames, by: Who, core: &CoreLink) -> Answer {
-        self.propose([NameChange::SetExpired(rule)], by, core)
+        Ok(self.propose([NameChange::SetExpired(rule)], by, core))
     }
 
     fn propose(
@@ -151,13 +151,13 @@ impl NameHandler {
         changes: impl IntoIterator<Item = NameChange>,
         by: Who,
         core: &CoreLink,
-    ) -> Answer {
+    ) -> Response {
         for change in changes {
             // The caller repeats a change that finds no room, like any that the core drops.
             let _ = self.channels.changes.try_send((change, by));
         }
         core.send(ControlToCore::Identities);
-        Ok(Response::Started)
+        Response::Started
     }
 
     /// The id and the key of the identity's credential.
