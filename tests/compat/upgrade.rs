@@ -437,6 +437,31 @@ fn restart_tells_a_cluster_below_level_9_to_finalize_first() {
     assert!((0..3).all(|node| after[node] > before[node]), "{before:?}, {after:?}");
 }
 
+#[test]
+fn nodes_follow_a_restore_to_a_backup_from_before_the_history_facts() {
+    group::allow_forked_histories();
+    let mut group = restored(3, "801528a2", "backup-5");
+    start_released_nodes(&mut group, 6);
+    let backup = group.path().join("old-backup");
+    succeeded(&released(&group, 0, "backup").arg("--to").arg(&backup).output().unwrap());
+    group.stop_all();
+    (0..3).for_each(|node| group.start_node(node));
+    wait_until_current(&mut group);
+    wait_for_level(&mut group, 9);
+    let mut caller = group.client("later");
+    group.load(&mut caller, 5, 100);
+    caller.close();
+    group.stop_all();
+
+    succeeded(&group.run(0, "recover", &["--yes", "--from", backup.to_str().unwrap()]));
+    (0..3).for_each(|node| group.start_node(node));
+    group.wait_until("all nodes vote in the restored history", |statuses| {
+        let follows =
+            |it: &Value| it["standing"] == "voter" && it["generation"] == statuses[0]["generation"];
+        statuses.iter().all(follows) && group::applied_the_same(statuses)
+    });
+}
+
 /// Sends lines that a leader packs if it may.
 fn send_lines(group: &Group, mut program: Command, count: usize) {
     let file = group.path().join("lines");

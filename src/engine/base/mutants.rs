@@ -275,8 +275,6 @@ pub enum Mutant {
     KeepSilentTieBreaker,
     /// A recovery waits for a designated primary that has lost its disk.
     AwaitEmptyPrimary,
-    /// A node that still has the log of another history makes a restored cluster finalize its upgrade.
-    FinalizeFromOldLog,
     /// A serving history ends for a plan from the future.
     TrustFuturePlan,
     /// A site takes over without copying the newest log of its members.
@@ -453,7 +451,6 @@ impl Mutant {
         (Self::TakeLogReserve, "take-log-reserve", &["log_reserve"]),
         (Self::KeepSilentTieBreaker, "keep-silent-tie-breaker", &["tie_breaker"]),
         (Self::AwaitEmptyPrimary, "await-empty-primary", &["advice"]),
-        (Self::FinalizeFromOldLog, "finalize-from-old-log", &["advice"]),
         (Self::TrustFuturePlan, "trust-future-plan", &["accepted_loss"]),
         (Self::TakeOverUnsynced, "take-over-unsynced", &["lost_in_silence"]),
         (Self::RotateUnheard, "rotate-unheard", &["key_rotation"]),

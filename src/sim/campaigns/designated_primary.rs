@@ -86,7 +86,14 @@ impl Machine {
             let given_up = given_up.zip(facts(&log, &state, applied).summary());
             let given_up = given_up.map(|(given_up, own)| rules.completed(&given_up, &own));
             let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
-            let opening = Opening { leadership, leader: own, service_version, list: &list, time };
+            let opening = Opening {
+                leadership,
+                leader: own,
+                service_version,
+                feature_level: 0,
+                list: &list,
+                time,
+            };
             self.opening = Some(Opened { generation, behind: recovered.tail, ends: Vec::new() });
             let log = (log, (!matches!(why, Alone::Agreed)).then_some(recovered.known_commit));
             opening.append(

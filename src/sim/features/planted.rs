@@ -91,7 +91,6 @@ const fn needed_by(mutant: Mutant) -> &'static [Feature] {
         | M::CallAfterLoss
         | M::TrustFormerLeader
         | M::AwaitEmptyPrimary
-        | M::FinalizeFromOldLog
         | M::TrustFuturePlan
         | M::ActivityDecides => &[Histories],
         _ => &[],

@@ -23,7 +23,6 @@ use crate::output::{Output, Record, Report};
 use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Superseded;
 use quorate_base::limits::NODES_MAX;
-use quorate_base::mutants::Mutant;
 use quorate_base::types::{Generation, Nanos, NodeId, Sequence};
 
 /// Least time between two answers to a node that is removed or in another history, ns.
@@ -376,8 +375,7 @@ impl Controller {
         let history = self.history();
         // This node's marker may be from the history that it is about to give up. A cluster that was
         // restored to a point before the finalization must first make it discard that history.
-        let is_marker_foreign =
-            history.has_log_of_other_generation() && !self.mutants.has(Mutant::FinalizeFromOldLog);
+        let is_marker_foreign = history.has_log_of_other_generation();
         let release = Release {
             feature_level: self.levels.supported(),
             service_versions: Some(self.service_versions),

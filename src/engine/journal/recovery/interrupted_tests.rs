@@ -50,7 +50,14 @@ fn survivor(room: u64) -> Rig {
 fn open_generation(rig: &mut Rig) -> Result<InOrder, RecoveryError> {
     let list = MemberList::of([ListedMember::new(NodeId(0), MemberRole::Voter, 1, "a")]).unwrap();
     let (leader, time) = (NodeId(0), Timestamp(7));
-    let opening = Opening { leadership: OPENED, leader, service_version: 1, list: &list, time };
+    let opening = Opening {
+        leadership: OPENED,
+        leader,
+        service_version: 1,
+        feature_level: 0,
+        list: &list,
+        time,
+    };
     let (boot, node) = (open_state(rig).1, rig.node.take().unwrap());
     opening.append(
         None,

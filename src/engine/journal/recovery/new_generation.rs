@@ -37,6 +37,8 @@ pub struct Opening<'a> {
     pub leader: NodeId,
     /// Version of its service.
     pub service_version: u32,
+    /// The level to which the first entry raises an older log, or 0.
+    pub feature_level: u16,
     /// The new generation's members.
     pub list: &'a MemberList,
     /// The timestamp of the two entries. It must not be earlier than the last entry's.
@@ -70,7 +72,7 @@ impl Opening<'_> {
             base: log.tail().position.0.into(),
             service_version: self.service_version.into(),
             leader: self.leader.0.into(),
-            reserved: 0.into(),
+            reserved: self.feature_level.into(),
         };
         let uncertain = known_commit.map(|commit| {
             let files = LogFiles::new(disk, recovery.segment_bytes);

@@ -335,7 +335,9 @@ impl ControlThread {
                 let may_lower = call.condition != Some(Condition::KeepsDurability);
                 ClusterSettings::set(controller, setting, may_lower, by)
             }
-            Request::SetExpiredNames(rule) => self.security.names.set_expired(rule, by, &self.core),
+            Request::SetExpiredNames(rule) => {
+                Ok(self.security.names.set_expired(rule, by, &self.core))
+            }
             Request::RaiseLimit(name, value) => limits::request(controller, &name, value, by),
             Request::FinalizeUpgrade => {
                 let is_needed = self.upgrade(now).may_finalize()?;
@@ -395,7 +397,7 @@ impl ControlThread {
                 self.security.names.keep(row, identity, &name, by, &self.core)
             }
             Request::EndNames(used_ns, rows) => {
-                self.security.names.end(used_ns, &rows, by, &self.core)
+                Ok(self.security.names.end(used_ns, &rows, by, &self.core))
             }
 
             Request::ListCalls(after, ticket) => self.calls.list(after, ticket),

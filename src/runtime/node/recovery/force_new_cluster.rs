@@ -7,7 +7,7 @@ use super::comparison::compare_all;
 use super::dry_run::DryRun;
 use super::poll::ask_peers;
 use crate::erased::{AnyEnvironment, AnyMemory};
-use crate::node::control::cluster::feature_level::level_markers;
+use crate::node::control::cluster::feature_level::{level_markers, store_markers_for_raise};
 use crate::node::control::cluster::membership::configured;
 use crate::node::start::bring_up;
 use crate::node::start::open::{Handles, Opened, Opener, boot, recovery};
@@ -18,8 +18,8 @@ use quorate_admin::status::Fork;
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::stopped::StoppedLog;
 use quorate_base::frame::Predecessor;
-use quorate_base::frame::history::{HistoryFacts, Plan, Scope, Seen};
-use quorate_base::frame::levels::Capability;
+use quorate_base::frame::history::{HistoryFacts, Plan, Scope, Seen, Summary};
+use quorate_base::frame::levels::{Capability, LOWEST_LED_LEVEL};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::generations::{self, Wait};
 use quorate_base::link::Recency;
@@ -348,8 +348,13 @@ impl StoppedNode {
         let leadership = self.rules.next_leadership(above, rank);
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
         let list = former_voters::mark(&self.list, list);
-        let plan = self.history.summary().map(|own| self.rules.completed(plan, &own));
-        self.append(settings, leadership, &list, plan.as_ref())?;
+        let own = self.history.summary().unwrap_or_else(|| {
+            let mut own = Summary::default();
+            own.last.time = self.written;
+            own
+        });
+        let plan = self.rules.completed(plan, &own);
+        self.append(settings, leadership, &list, Some(&plan))?;
         events.new_cluster_forced(by, generation, entry);
         Ok(generation)
     }
@@ -371,11 +376,20 @@ impl StoppedNode {
         plan: Option<&Plan>,
     ) -> Result<(), NodeError> {
         let known_commit = self.agreed.is_none().then_some(self.opened.recovered.known_commit);
+        // A log without history facts gets them here, and not with its next term. It would otherwise
+        // lack the plan, and the other nodes could not tell that their later entries were given up.
+        let feature_level = if self.history.summary().is_none() {
+            store_markers_for_raise(&settings.node.data_dir)
+                .map_err(host("writing to node.data_dir"))?;
+            LOWEST_LED_LEVEL as u16
+        } else {
+            0
+        };
         let Self { opened, log, written, service_version, .. } = self;
         let Opened { disk, mut hot, store, lock: _lock, .. } = opened;
         let time = Anchor::measure(SystemClock).wall.max(written);
         let leader = settings.node.id;
-        let opening = Opening { leadership, leader, service_version, list, time };
+        let opening = Opening { leadership, leader, service_version, feature_level, list, time };
         let log = (log, known_commit);
         let ended =
             opening.append(plan, log, &disk, &mut hot, &recovery(settings), &store, boot()?);

@@ -1,11 +1,12 @@
 //! The marker files of feature levels.
 
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::settings::LevelMarkers;
-use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::frame::levels::{LOWEST_LED_LEVEL, NEWEST_LEVEL, OUTPUT_LEVEL};
 use quorate_sdk::config::Settings;
 
 const _: () = assert!(LEVEL_MARKERS.len() as u64 == NEWEST_LEVEL);
@@ -43,6 +44,11 @@ impl LevelHandler {
             .map_err(|error| events.host_refused(format!("cannot create {name}: {error}")))
             .is_ok()
     }
+}
+
+/// Keeps older releases out of a stopped node's data directory, before its log is raised to [`LOWEST_LED_LEVEL`].
+pub(crate) fn store_markers_for_raise(data_dir: &Path) -> io::Result<()> {
+    (OUTPUT_LEVEL..=LOWEST_LED_LEVEL).try_for_each(|level| write_marker(data_dir, marker(level)))
 }
 
 /// Reads the marker files of the data directory.

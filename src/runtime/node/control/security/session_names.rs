@@ -137,13 +137,13 @@ impl NameHandler {
         Ok(self.propose([NameChange::Keep { row, identity, credential: id.0, nonce }], by, core))
     }
 
-    pub(crate) fn end(&self, used_ns: u64, rows: &RowIds, by: Who, core: &CoreLink) -> Answer {
+    pub(crate) fn end(&self, used_ns: u64, rows: &RowIds, by: Who, core: &CoreLink) -> Response {
         let end = |&row: &u64| NameChange::End { row, used: Timestamp(used_ns) };
-        Ok(self.propose(rows.0.iter().map(end), by, core))
+        self.propose(rows.0.iter().map(end), by, core)
     }
 
-    pub(crate) fn set_expired(&self, rule: ExpiredNames, by: Who, core: &CoreLink) -> Answer {
-        Ok(self.propose([NameChange::SetExpired(rule)], by, core))
+    pub(crate) fn set_expired(&self, rule: ExpiredNames, by: Who, core: &CoreLink) -> Response {
+        self.propose([NameChange::SetExpired(rule)], by, core)
     }
 
     fn propose(
