@@ -10,13 +10,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use libfuzzer_sys::fuzz_target;
 use quorate::control::admission::GroupConstants;
-use quorate::control::membership::changes::Changes;
 use quorate::control::cluster::feature_level::FeatureLevels;
 use quorate::control::cluster::limits::Limits;
 use quorate::control::cluster::skips::Skips;
 use quorate::control::controller::{Controller, ControllerSettings, Input};
 use quorate::control::datagram::Datagram;
 use quorate::control::election::{CoreStatus, ElectionSettings, Member};
+use quorate::control::membership::changes::Changes;
 use quorate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, VoterStatus};
 use quorate::control::monitor::disk::DiskSettings;
 use quorate::control::output::Output;

@@ -44,9 +44,7 @@ impl Failure {
                 let detail = "the session has applied another command under this number";
                 return Kind::OtherCommand.because(detail).into();
             }
-            (_, Some(Obstacle::NeedsUpgrade), _) => {
-                Kind::Unsupported
-            }
+            (_, Some(Obstacle::NeedsUpgrade), _) => Kind::Unsupported,
             (_, _, Some(Refusal::TooLong { .. })) => Kind::TooLong,
             (_, Some(Obstacle::BadCredential | Obstacle::NoIdentityKey), _) => Kind::Revoked,
             (
