@@ -2,11 +2,14 @@
 //! damaged or missing, so it is not opened.
 
 use std::path::Path;
+use std::thread;
+use std::time::Duration;
 
 use super::force_new_cluster::ForcedRecoveryError;
-use super::poll::{ask_peers, ask_twice};
+use super::poll::ask_peers;
 use crate::node::control::cluster::membership::configured;
 use crate::node::start::open::recovery;
+use crate::node::start::settings::node_settings;
 use quorate_admin::recovery::silent_majority;
 use quorate_base::frame::members::MemberList;
 use quorate_base::link::Recency;
@@ -92,4 +95,17 @@ impl Peers {
         // After an earlier try, the others may not know that they have lost their votes.
         if silent.is_empty() { among(&former_voters::restored(&self.list)) } else { silent }
     }
+}
+
+/// Polls with `ask`, and again later if the leader that a member reports may have ended with this node.
+fn ask_twice(
+    settings: &Settings,
+    list: &MemberList,
+    ask: impl Fn() -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError>,
+) -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError> {
+    let said = ask()?;
+    let timeout_ns = node_settings(settings).leader_timeout_ns;
+    let Some(wait_ns) = poll::second_poll_after(list, &said, timeout_ns) else { return Ok(said) };
+    thread::sleep(Duration::from_nanos(wait_ns));
+    ask()
 }

@@ -20,7 +20,7 @@ use crate::node::start::settings::node_settings;
 use crate::node::{NodeError, NodeOptions, host};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::types::{Leadership, Nanos, NodeId};
-use quorate_control::forced_recovery::poll::{Poll, second_poll_after};
+use quorate_control::forced_recovery::poll::Poll;
 use quorate_control::forced_recovery::rules::OverrideRefusal;
 use quorate_control::message::PreVoteReply;
 use quorate_io::net::interface::unplugged;
@@ -65,19 +65,6 @@ pub(super) fn ask_peers(
         thread::sleep(POLL);
     }
     Ok(said)
-}
-
-/// Polls with `ask`, and again later if the leader that a member reports may have ended with this node.
-pub(super) fn ask_twice(
-    settings: &Settings,
-    list: &MemberList,
-    ask: impl Fn() -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError>,
-) -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError> {
-    let said = ask()?;
-    let timeout_ns = node_settings(settings).leader_timeout_ns;
-    let Some(wait_ns) = second_poll_after(list, &said, timeout_ns) else { return Ok(said) };
-    thread::sleep(Duration::from_nanos(wait_ns));
-    ask()
 }
 
 /// Fails if a silent member could not be asked. Otherwise starts to probe the members' ports, if
