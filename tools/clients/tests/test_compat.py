@@ -144,4 +144,5 @@ def test_exporter_reads_the_kafka_records_and_progress_of_release_0_1_8():
     for progress in fixture["progress"]:
         source, exporter, position = progress["read_as"]
         assert progress["key"] == _records.PROGRESS_KEY
-        assert _records.decode_progress(progress["value"].encode()) == (tuple(source), exporter, position)
+        stored = _records.decode_progress(progress["value"].encode())
+        assert stored == ((tuple(source), exporter, position, None), None)

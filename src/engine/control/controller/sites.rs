@@ -92,6 +92,10 @@ impl Controller {
 
     pub(super) fn tick_sites(&mut self, now: Nanos) {
         let Some(sites) = self.members.list().sites() else { return };
+        // A node that has applied nothing can fall back to its configured list, which would pass for the end of a switch.
+        if !self.levels.has_joined() {
+            return;
+        }
         self.report_progress(now);
         let begun = self.members.list().outgoing_voters().next().is_some();
         if begun != self.is_switching_sites() && (begun || self.members.is_committed(self.commit()))
