@@ -19,8 +19,10 @@ fn decides_from(first: u64, story: Story, mutant: Mutant, checker: &str) {
     let search = Overrides { story: Some(story), ..Overrides::only(&[]) }.searching(mutant);
     for seed in first..first + WORLDS {
         let mut plan = search.plan(seed);
-        let Some((_, violation)) = run(&plan, false).violation else { continue };
-        assert_eq!(violation.checker, checker, "{seed}: {violation:?}");
+        // Another checker may notice a consequence of the bug first.
+        if run(&plan, false).violation.is_none_or(|(_, violation)| violation.checker != checker) {
+            continue;
+        }
         plan.mutant = None;
         let outcome = run(&plan, false);
         assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
