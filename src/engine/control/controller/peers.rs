@@ -221,10 +221,12 @@ impl Controller {
             self.election.handle(now, Input::Refused(node));
             return Admission::Rejected;
         }
-        if !self.skips.admit(now, node, sender.skipped) {
-            // A cluster exists, then. The election would learn that only after the skipped entries have
-            // arrived, and by that time a node without state may have created a second one.
+        if sender.skipped > 0 {
+            // A cluster exists, then, and a node without state must not create a second one. That
+            // holds whether the skipped entries arrive before this message or after it.
             self.election.set_never_bootstraps(true);
+        }
+        if !self.skips.admit(now, node, sender.skipped) {
             return Admission::Consumed;
         }
         if let Some(release) = sender.release.filter(|_| is_own_generation) {
