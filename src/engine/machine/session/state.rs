@@ -315,7 +315,7 @@ impl<S: Service> State<S> {
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }
-    /// The sessions, for what is local about them: [`Sessions::touch`], [`Sessions::expired`], [`Sessions::name_again`].
+    /// The sessions, for what is local about them: [`Sessions::hear`], [`Sessions::silent`], [`Sessions::name_again`].
     pub fn sessions_mut(&mut self) -> &mut Sessions {
         &mut self.sessions
     }

@@ -119,7 +119,7 @@ pub struct Sessions {
     recent: usize,
     /// The slots that [`Sessions::prefetch`] found last. Like `recent`, they are only guesses.
     prefetched: Box<[u32; RUN_COMMANDS_MAX]>,
-    /// Where [`Sessions::expired`] goes on: local, not replicated.
+    /// Where [`Sessions::silent`] goes on: local, not replicated.
     cursor: u32,
 }
 
@@ -149,7 +149,7 @@ struct Slot {
     newer: u32,
     /// When it was last heard, ns on the caller's clock: local, not replicated.
     heard: u64,
-    /// [`Sessions::expired`] has named it: local, not replicated.
+    /// [`Sessions::silent`] has named it: local, not replicated.
     named: bool,
     /// It is listed in [`Sessions::stale`].
     stale: bool,
@@ -372,7 +372,7 @@ impl Sessions {
         }
         None
     }
-    /// Forgets what [`Sessions::expired`] has named, and what was heard: a new leadership starts afresh.
+    /// Forgets what [`Sessions::silent`] has named, and what was heard: a new leadership starts afresh.
     pub fn name_again(&mut self) {
         let mut at = self.oldest;
         while at != NONE {
