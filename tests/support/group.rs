@@ -207,7 +207,8 @@ impl Group {
                 process: Process::default(),
             }
         };
-        let (nodes, hot) = (files.iter().map(node).collect(), temporary(folder.path()));
+        let nodes = files.iter().map(node).collect();
+        let hot = temporary(folder.path());
         Self { nodes, folder, hot, hosts: Vec::new(), ports: Ports::reserve() }
     }
 

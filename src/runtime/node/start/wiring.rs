@@ -210,7 +210,8 @@ pub(crate) fn wire(
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.allocator.1, settings, &common);
     let (keeper_thread, from_keeper) =
         SegmentAllocatorThread::new(bells.allocator.0, transfers.coming(), &common);
-    let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work));
+    let limits = &settings.snapshot;
+    let others = (retention_work, scrub, recording_work);
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
     let subscription = settings.subscription();
