@@ -31,6 +31,7 @@ use quorate::types::{
     Durable, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Sequence, Term, Timestamp,
 };
 use zerocopy::{FromBytes, IntoBytes};
+use quorate::control::election::Founding;
 
 const GROUP: GroupId = GroupId(7);
 const OWN: NodeId = NodeId(0);
@@ -38,9 +39,9 @@ const GENERATION: Generation = Generation { counter: 1, random: 5 };
 
 fuzz_target!(|bytes: &[u8]| {
     decode(bytes);
-    if let Some((from, payload)) = program_message::decode(bytes, GROUP, OWN) {
-        let again = program_message::encode(GROUP, from, OWN, payload);
-        assert_eq!(program_message::decode(&again, GROUP, OWN), Some((from, payload)));
+    if let Some((from, topic, payload)) = program_message::decode(bytes, GROUP, OWN) {
+        let again = program_message::encode(GROUP, from, OWN, topic, payload);
+        assert_eq!(program_message::decode(&again, GROUP, OWN), Some((from, topic, payload)));
     }
     Voter::new().receive_all(bytes);
 });
@@ -162,7 +163,7 @@ fn settings() -> ControllerSettings {
         promised: Leadership { generation: GENERATION, term: Term(1) },
         vote: None,
         standing: VoterStatus::Clean,
-        won_founding: false,
+        won_founding: false, founding: Founding::Asked,
         left: false,
         may_ack_memory: true,
         incarnation: Incarnation(1),

@@ -206,6 +206,7 @@ impl Group {
             multicast_port: free_port(),
             members: (0..nodes).map(member).collect(),
             settings: [
+                ("node.bootstrap", "true"),
                 ("group.service", "book"),
                 // Small segments: many of them are entered and retired while it is counted.
                 ("group.segment_bytes", "256 KiB"),

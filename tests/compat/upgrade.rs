@@ -393,9 +393,18 @@ fn upgrade(mut group: Group, level: u64) {
     go_back_and_forward(&mut group, level, &load, wait_for_subscriber);
     if level < NEWEST_LEVEL {
         assert_eq!(upgrade_state(&group), "not_finalized");
-        succeeded(&group.run(0, "upgrade finalize", &[]));
+        assert_eq!(group.status(0).unwrap()["controls"]["durability"]["value"], "disk/memory");
+        let finalized = group.run(0, "upgrade finalize", &[]);
+        succeeded(&finalized);
+        assert!(
+            String::from_utf8_lossy(&finalized.stderr)
+                .contains("disk/disk in place of disk/memory")
+        );
     }
     wait_for_level(&mut group, NEWEST_LEVEL);
+    group.wait_until("the default has changed", |all| {
+        all.iter().all(|it| it["controls"]["durability"]["value"] == "disk/disk")
+    });
     assert_eq!(upgrade_state(&group), "finalized");
     load.advance(&mut group, 20);
     let sent = load.finish();

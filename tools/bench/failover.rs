@@ -29,6 +29,7 @@ use crate::report::{heading, row};
 use crate::scratch::Scratch;
 use crate::settings::{DURABILITIES, distinct, levels, within};
 use crate::watched::{Commands, Counts, Watch, send};
+use quorate_io::disk::volatile::temporary_directory_on_disk;
 
 const UNIT: Unit = Unit::Milliseconds;
 /// The transport that network faults require.
@@ -186,7 +187,7 @@ impl FailoverArgs {
             program: self.program.clone().map_or_else(program_beside, Ok)?,
             node_program: None,
             service: Some("echo".to_owned()),
-            dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
+            dir: self.dir.clone().unwrap_or_else(temporary_directory_on_disk),
             nodes: self.nodes,
             fleet: Fleet::here(),
             transport: self.transport.clone(),

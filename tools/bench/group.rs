@@ -396,6 +396,8 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
         }
     }
     command.args(["--transport", &settings.transport]);
+    // The files are copied to other hosts, and the cluster is thrown away.
+    command.args(["--set", "node.bootstrap=true"]);
     command.args(settings.encrypt.then_some("--encrypt"));
     launcher::set(&mut command, settings.pairs().map(|(key, value)| setting(key, value)));
     launcher::run("quorate init", command.arg("--dir").arg(dir)).map(drop)

@@ -27,7 +27,7 @@ const LOADS: &str = "Loads";
 #[command(group = ArgGroup::new("load").args(["input", "replay", "fix", "ouch"]).required(true).multiple(true))]
 #[command(mut_arg("program", |arg| arg.hide(true).conflicts_with("load")))]
 #[command(mut_arg("transport", |arg| arg.default_value("auto")))]
-#[command(mut_arg("durability", |arg| arg.default_value("disk/memory")))]
+#[command(mut_arg("durability", |arg| arg.default_value("disk/disk")))]
 #[command(after_help = "\
 Examples:
   quorate-bench optimize --bin ledger --setup accounts.jsonl --input transfers.jsonl

@@ -41,7 +41,7 @@ const COMMAND_NS_MIN: u64 = 10;
     "CPUs to assign round robin, starting with the client, such as 0,1; `any` disables pinning"
 )))]
 #[command(mut_arg("transport", |arg| arg.default_value("auto")))]
-#[command(mut_arg("durability", |arg| arg.default_value("disk/memory")))]
+#[command(mut_arg("durability", |arg| arg.default_value("disk/disk")))]
 #[command(mut_arg("program", |arg| arg.help(
     "Path of your node program; a typed service takes lines of text as JSON [default: `quorate` next to this program]"
 )))]

@@ -19,6 +19,7 @@ use crate::group::{GroupSettings, program_beside};
 use crate::output::Output;
 use crate::rounds::Plan;
 use crate::waiting::Waiting;
+use quorate_io::disk::volatile::temporary_directory_on_disk;
 
 /// Largest payload of a baseline datagram, after as many bytes as Quorate's header takes.
 pub(crate) const FLOOR_PAYLOAD_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER_BYTES;
@@ -128,7 +129,7 @@ impl GroupArgs {
             program,
             node_program: None,
             service: Some("echo".to_owned()),
-            dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
+            dir: self.dir.clone().unwrap_or_else(temporary_directory_on_disk),
             nodes,
             transport: self.transport.clone(),
             encrypt: false,

@@ -38,7 +38,7 @@ pub(crate) const NODES: usize = 3;
 enum Part {
     /// Latency and rate of commits in memory
     Memory,
-    /// The same with the default durability
+    /// The same with the leader's disk
     Disk,
     /// Latency and rate of OUCH and FIX orders
     Exchange,

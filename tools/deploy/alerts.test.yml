@@ -859,11 +859,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, identity: away, stream: "*"}
             exp_annotations:
-              summary: "Retention will soon delete messages of * that away has not read."
+              summary: "The messages of * that away has not read are close to the end of their retention, or beyond it."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesubscriberbehind"
           - exp_labels: {severity: warning, job: quorate, identity: slow, stream: "*"}
             exp_annotations:
-              summary: "Retention will soon delete messages of * that slow has not read."
+              summary: "The messages of * that slow has not read are close to the end of their retention, or beyond it."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesubscriberbehind"
   - name: SubscribersRefused
     interval: 10s

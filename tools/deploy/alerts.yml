@@ -459,7 +459,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Retention will soon delete messages of {{ $labels.stream }} that {{ $labels.identity }} has not read."
+          summary: "The messages of {{ $labels.stream }} that {{ $labels.identity }} has not read are close to the end of their retention, or beyond it."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesubscriberbehind"
       - alert: QuorateSubscribersRefused
         expr: sum without (code) (increase(quorate_events_total{code="Q-1330"}[3m])) > 0

@@ -122,6 +122,8 @@ requests! {
     ExportGuardKey(location: RecordId) = "export guard-key LOCATION", Operate, Local, audited;
     ExportClientKey = "export client-key", Operate, Local, audited;
     Snapshot = "snapshot", Operate, Local, audited;
+    /// Lets the cluster be created, if no voter has data.
+    Bootstrap = "bootstrap", Unsafe, Local, audited;
     /// Records the time for the metrics.
     BackupDone = "backup-done", Operate, Local;
     ReloadKeys = "reload-keys", Operate, Local, audited;

@@ -274,6 +274,10 @@ events! {
         "{file} was deleted by another program";
     output_purged(segments: u64) => OUTPUT_PURGED
         "purged {}", counted(segments, "output segment");
+    messages_kept(identity: &str, stream: &str, next: u64) => MESSAGES_KEPT
+        "{identity} has not read {stream} from message {next} on; keeping those messages beyond their retention";
+    messages_released(identity: &str, stream: &str, next: u64) => MESSAGES_RELEASED
+        "{identity} has not read {stream} from message {next} on, and this node has deleted that message";
     subscribers_refused(count: u64, last: &str) => SUBSCRIBER_REFUSED
         "refused subscribers, {count} so far; the latest: {last}";
     mold_failed(count: u64, last: &str) => MOLD_FAILED

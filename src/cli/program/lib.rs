@@ -51,6 +51,7 @@ const GROUPS: Groups = &[
         &[
             "demo",
             "init",
+            "bootstrap",
             "node",
             "status",
             "health",
@@ -120,6 +121,7 @@ enum Command {
     Schema(schema::Args),
     #[command(flatten)]
     Tool(tools::Tool),
+    Bootstrap(cluster::bootstrap::Args),
     Transfer(transfer::TransferArgs),
     StepDown(transfer::StepDownArgs),
     Set(set::Args),
@@ -231,6 +233,7 @@ fn run(
         Command::Skip(args) => skip::run(&args),
         Command::Stop(args) => stop::run(&args),
         Command::Restart(args) => restart::run(&args),
+        Command::Bootstrap(args) => cluster::bootstrap::run(&args),
         Command::Transfer(args) => transfer::run_transfer(&args),
         Command::StepDown(args) => transfer::run_step_down(&args),
         Command::Set(args) => set::run(&args),

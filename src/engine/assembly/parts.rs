@@ -12,6 +12,7 @@ use quorate_base::frame::lineage::{Succession, generation_begun};
 use quorate_base::frame::members::MemberList;
 use quorate_base::generations;
 use quorate_base::link::{ControlLink, CoreWakers, EventSender, ListInForce, Shared};
+use quorate_base::peer_notes::PeerNotes;
 use quorate_base::types::{Applied, Commit, Nanos, Position};
 use quorate_control::cluster::limits::{Limit, Limits};
 use quorate_control::cluster::skips::Skips;
@@ -19,6 +20,7 @@ use quorate_control::controller::{Controller, ControllerSettings};
 use quorate_control::forced_recovery::ancestry::Ancestry;
 use quorate_control::forced_recovery::overwrite::Modes;
 use quorate_control::membership::changes::Changes;
+use quorate_control::rollback::RollbackStart;
 use quorate_journal::hot::HotLog;
 use quorate_journal::recovery::Recovered;
 use quorate_journal::segment::allocator::SegmentAllocator;
@@ -45,6 +47,7 @@ pub struct RecoveredLog<D: Disk, H: HotTier> {
     pub recovered: Recovered<H::Memory, H::View>,
     pub markers: LevelMarkers,
     pub notes: StartNotes,
+    pub peers: PeerNotes,
 }
 
 /// A node's state after the replay.
@@ -102,7 +105,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         network: N,
         connections: Connections,
     ) -> Self {
-        let RecoveredLog { disk, hot, store, mut recovered, markers, notes } = log;
+        let RecoveredLog { disk, hot, store, mut recovered, markers, notes, peers } = log;
         let Connections { shared, wakers, outlet, output, recorder, identities, fix } = connections;
         let (mut log, views) = settings.hot_log(&mut recovered);
         log.plant(settings.mutants);
@@ -114,6 +117,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         }
         let logged = in_force(&log, &state, applied.0).list;
         controller.wants_snapshot = notes.wants_snapshot;
+        controller.rollback.notes = peers;
         controller.ancestry = ancestry(&log, &state, applied.0);
 
         let start = Start {
@@ -198,6 +202,7 @@ fn controller_settings<M, V, S: Service>(
         election.generation_random =
             generations::restored(settings.started_at, election.generation_random);
     }
+
     for control in GroupControl::ALL {
         if let Some(set) = state.control(control) {
             election.take(control, set.value);
@@ -211,6 +216,16 @@ fn controller_settings<M, V, S: Service>(
         let Capacity { name, limit: in_force, room, used, .. } = state.capacity(id)?;
         Some(Limit { id, name, in_force, room, is_measured: used.is_some() })
     });
+    let mut constants = settings.constants(state.service().name());
+    if state.control(GroupControl::Durability).is_some_and(|set| set.is_chosen()) {
+        constants = constants.durability_by_log();
+    }
+    let rollback = RollbackStart {
+        instance: election.instance,
+        incarnation: recovered.state.incarnation,
+        notes: PeerNotes::default(),
+        tail: recovered.tail.position,
+    };
     ControllerSettings {
         limits: Limits::new(settings.node, election.instance, limits.collect()),
         election,
@@ -219,7 +234,7 @@ fn controller_settings<M, V, S: Service>(
         primary_second_ns: settings.primary_second_ns,
         reboot_ns: settings.reboot_ns,
         primary_doublings: settings.primary_doublings,
-        constants: settings.constants(state.service().name()),
+        constants,
         levels: settings.levels(markers),
         service_versions: state.service().versions().into(),
         service_version: state.service_version(),
@@ -228,5 +243,7 @@ fn controller_settings<M, V, S: Service>(
         modes: Modes::default(),
         ancestry: Ancestry::default(),
         disk: settings.disk,
+        durability: settings.durability,
+        rollback,
     }
 }

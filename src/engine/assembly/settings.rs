@@ -3,13 +3,13 @@
 use core::net::SocketAddr;
 
 use quorate_base::frame::members::MemberList;
-use quorate_base::link::{Durability, Identity};
+use quorate_base::link::{Identity, InitialDurability};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::quotas::SessionQuotas;
 use quorate_base::types::{GroupId, NodeId, Position, Timestamp};
 use quorate_control::admission::{Constant, GroupConstants};
 use quorate_control::cluster::feature_level::FeatureLevels;
-use quorate_control::election::{ElectionSettings, Member};
+use quorate_control::election::{ElectionSettings, Founding, Member};
 use quorate_control::message::VoterStatus;
 use quorate_control::monitor::disk::DiskSettings;
 use quorate_journal::SegmentMemory;
@@ -59,7 +59,9 @@ pub struct NodeSettings {
     pub segment_bytes: u64,
     pub window_bytes: u64,
     pub command_bytes_max: usize,
-    pub durability: Durability,
+    pub durability: InitialDurability,
+    /// An operator has asked for a new cluster, if no voter has data.
+    pub may_bootstrap: bool,
     pub hash_interval: u64,
     pub limits: StateLimits,
     pub book: BookLimits,
@@ -135,10 +137,11 @@ impl NodeSettings {
             vote: state.vote,
             standing: voter_status(state, stateless),
             won_founding: state.won_founding,
+            founding: if self.may_bootstrap { Founding::Asked } else { Founding::NotAsked },
             left: state.left,
             may_ack_memory: state.may_ack_memory,
             incarnation: state.incarnation,
-            durability: self.durability,
+            durability: self.durability.policy,
             leader_timeout_ns: self.leader_timeout_ns,
             takeover: false,
             start_wait_ns: self.start_wait_ns,
@@ -186,8 +189,10 @@ impl NodeSettings {
             Constant::SegmentBytes => self.segment_bytes,
             Constant::WindowBytes => self.window_bytes,
             Constant::CommandBytes => self.command_bytes_max as u64,
-            Constant::LeaderRung => self.durability.leader as u64,
-            Constant::FollowerRung => self.durability.follower as u64,
+            Constant::LeaderRung => self.durability.policy.leader as u64,
+            // The default depends on the log, which an empty node has yet to see.
+            Constant::FollowerRung if self.durability.is_default => GroupConstants::BY_LOG,
+            Constant::FollowerRung => self.durability.policy.follower as u64,
             Constant::HashInterval => self.hash_interval,
             Constant::Sessions => sessions.sessions_max as u64,
             Constant::InFlight => sessions.in_flight_max as u64,

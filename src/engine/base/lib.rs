@@ -16,6 +16,7 @@ pub mod generations;
 pub mod limits;
 pub mod link;
 pub mod mutants;
+pub mod peer_notes;
 pub mod prng;
 pub mod quotas;
 #[cfg(feature = "serde")]

@@ -204,7 +204,7 @@ pub const PUBLIC_STREAM_NAME_BYTES_MAX: usize = 8;
 /// Longest name of a client identity, in bytes.
 pub const IDENTITY_NAME_BYTES_MAX: usize = 31;
 /// Kinds of events for operators that a node counts.
-pub const EVENT_KINDS_MAX: usize = 192;
+pub const EVENT_KINDS_MAX: usize = 224;
 /// Of the first event of a kind, bytes of the text that a node shows beside the count.
 pub const EVENT_TEXT_BYTES: usize = 160;
 /// Entries of which a node shows when they reached their stages.

@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-pub use self::durability::{Durability, DurabilityLevel};
+pub use self::durability::{Durability, DurabilityLevel, InitialDurability};
 pub use self::members::{ListInForce, ListRequest, MemberProgress};
 pub use self::outlet::{EventKey, EventReceiver, EventSender, ServiceEvent, outlet};
 pub use counters::{

@@ -9,6 +9,7 @@ use crate::event::{Event, IntruderReason};
 use crate::message::Envelope;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::limits::NODES_MAX;
+use quorate_base::link::InitialDurability;
 use quorate_base::types::NodeId;
 
 macro_rules! constants {
@@ -89,9 +90,6 @@ impl Constant {
     }
 }
 
-/// Replaces a value that the log overrides. No CRC-32C is this large.
-const BY_LOG: u64 = u64::MAX;
-
 /// How the value of a [`Constant`] is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
@@ -141,6 +139,8 @@ impl fmt::Display for Difference {
 impl GroupConstants {
     /// The number of constants.
     pub const COUNT: usize = Constant::ALL.len();
+    /// Replaces a value that the log overrides. No CRC-32C is this large.
+    pub const BY_LOG: u64 = u64::MAX;
 
     /// Builds the set by calling `value` for each constant.
     #[must_use]
@@ -167,7 +167,7 @@ impl GroupConstants {
             let (theirs, ours) = (theirs.0[place], self.0[place]);
             let constant = Constant::ALL[place];
             let by_log = (constant.is_of_members() || constant.form() == Form::Rung)
-                && [theirs, ours].contains(&BY_LOG);
+                && [theirs, ours].contains(&Self::BY_LOG);
             theirs != ours && !by_log
         })?;
         let (theirs, ours) = (theirs.0[place], self.0[place]);
@@ -178,15 +178,30 @@ impl GroupConstants {
     #[must_use]
     pub fn listed_by_log(mut self) -> Self {
         for constant in Constant::ALL.iter().filter(|constant| constant.is_of_members()) {
-            self.0[*constant as usize] = BY_LOG;
+            self.0[*constant as usize] = Self::BY_LOG;
         }
         self
     }
 
     /// Excludes the durability levels from comparisons.
-    pub(crate) const fn durability_by_log(mut self) -> Self {
-        self.0[Constant::LeaderRung as usize] = BY_LOG;
-        self.0[Constant::FollowerRung as usize] = BY_LOG;
+    #[must_use]
+    pub const fn durability_by_log(mut self) -> Self {
+        self.0[Constant::LeaderRung as usize] = Self::BY_LOG;
+        self.0[Constant::FollowerRung as usize] = Self::BY_LOG;
+        self
+    }
+
+    /// Fills in the followers' default level, once the log's feature level is known.
+    pub(crate) const fn with_default_durability(
+        mut self,
+        initial: InitialDurability,
+        level: u64,
+    ) -> Self {
+        let is_open = self.0[Constant::FollowerRung as usize] == Self::BY_LOG
+            && self.0[Constant::LeaderRung as usize] != Self::BY_LOG;
+        if is_open && level > 0 {
+            self.0[Constant::FollowerRung as usize] = initial.at(level).follower as u64;
+        }
         self
     }
 

@@ -1,6 +1,7 @@
 //! Everything that one control datagram can carry: an election message with the sender's
 //! configuration and release, a message about skipped entries, a limit on the log's growth, a
-//! node's room, a notice of a stalled core, the report of a discard, or a statement about a history.
+//! node's room, a notice of a stalled core, the report of a discard, a statement about a history, or a
+//! node's progress.
 
 use crate::admission::GroupConstants;
 use crate::cluster::limits::RoomReport;
@@ -12,6 +13,7 @@ use crate::history::statement::Statement;
 use crate::message::{ControlDatagram, ControlError, Envelope, feature_level};
 use crate::monitor::backlog::{decode_limit, encode_limit};
 use crate::monitor::stall::StallNotice;
+use crate::rollback::MarkReport;
 use crate::sites::progress::ProgressReport;
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::types::{GroupId, NodeId, Timestamp};
@@ -31,6 +33,8 @@ pub enum Datagram {
     Discard(NodeId, DiscardReport),
     /// Only at feature level 8.
     History(NodeId, Statement),
+    /// From feature level 11.
+    Mark(NodeId, MarkReport),
 }
 
 /// What a node says about itself beside an election message.
@@ -69,6 +73,7 @@ impl Datagram {
             Self::Stall(from, notice) => notice.encode(group, from),
             Self::Discard(from, report) => report.encode(group, from),
             Self::History(from, statement) => statement.encode(group, from),
+            Self::Mark(from, report) => report.encode(group, from),
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
             Self::Election(envelope, sender) => {
                 let Sender { constants, skipped, release, notice, history, may_have_facts } =
@@ -115,6 +120,9 @@ impl Datagram {
         if let Some((from, statement)) = Statement::decode(bytes, group) {
             return Ok(Self::History(from, statement));
         }
+        if let Some((from, report)) = MarkReport::decode(bytes, group) {
+            return Ok(Self::Mark(from, report));
+        }
         let (envelope, constants) = Envelope::decode(bytes, group)?;
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
@@ -141,6 +149,7 @@ impl Datagram {
             | Self::Stall(from, _)
             | Self::Discard(from, _)
             | Self::History(from, _)
+            | Self::Mark(from, _)
             | Self::IntakeLimit(from, _) => from,
         }
     }

@@ -57,4 +57,5 @@ pub mod monitor;
 pub mod output;
 pub mod program_message;
 pub mod repair;
+pub mod rollback;
 pub mod sites;

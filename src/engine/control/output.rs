@@ -13,6 +13,7 @@ use quorate_base::frame::members::sites::SiteName;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::generations::{Discarded, Superseded, Wait};
 use quorate_base::link::{ControlToCore, HardState, ListRequest, LogChunk};
+use quorate_base::types::Incarnation;
 use quorate_base::types::{Generation, NodeId, Position, Sequence};
 
 /// An action that the driver must carry out before it polls for the next one.
@@ -60,6 +61,10 @@ pub enum Record {
     DiscardReported,
     /// The start-up overwrite is used against `generation`, which `leader` leads.
     OverwriteUsed { leader: NodeId, generation: Generation },
+    /// The notes about the other members. Nothing waits for them, so the driver may answer after later inputs.
+    PeerNotes,
+    /// The node is provisional, in an incarnation after this one. It halts if that cannot be stored.
+    SetBack(Incarnation),
 }
 
 /// Something that an operator should know. The driver formats it.
@@ -68,6 +73,10 @@ pub enum Report {
     Event(Event),
     /// A candidate has copied the whole log of a node that cannot lead.
     LogSynced,
+    /// A member has seen this node further than its disk has come.
+    SetBack {
+        by: NodeId,
+    },
     CatchUpTooSlow(crate::catch_up::rates::Rates),
     /// A peer says that this node is no longer a member.
     Removed {
@@ -139,7 +148,7 @@ pub enum Stop {
 pub enum Restart {
     /// The snapshot at this position has been fetched completely.
     Snapshot(Position),
-    /// The node has left its generation for a forced one, or must change its log while stopped.
+    /// The node has left its generation for a forced one, is no longer a voter, or must change its log while stopped.
     NewGeneration,
     /// The node is the designated primary and continues alone.
     Solo,

@@ -1,4 +1,4 @@
-//! A message between the programs on two nodes, and the limit on their rate.
+//! A message between two nodes that the controller does not read, and the limit on the rate of programs' messages.
 
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
@@ -12,17 +12,24 @@ pub const MESSAGES_PER_SECOND: u64 = 200;
 /// The most messages that a node sends at once.
 pub const BURST: usize = 32;
 
-const KIND_PROGRAM: u8 = 40;
+/// Whom a message is for. Its number is the kind of the datagram.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Topic {
+    /// The program that runs the node.
+    Program = 40,
+    /// The output server, which learns how far readers have come. From feature level 11.
+    Readers = 52,
+}
 /// Ends the datagram. In a cluster without keys, the end of a payload could otherwise pass for a MAC.
 const PADDING: [u8; 24] = [0; 24];
 
 /// The datagram, without its MAC.
 #[must_use]
-pub fn encode(group: GroupId, from: NodeId, to: NodeId, payload: &[u8]) -> Vec<u8> {
+pub fn encode(group: GroupId, from: NodeId, to: NodeId, topic: Topic, payload: &[u8]) -> Vec<u8> {
     let head = ControlDatagram {
         magic: CONTROL_MAGIC.into(),
         version: CONTROL_VERSION,
-        kind: KIND_PROGRAM,
+        kind: topic as u8,
         node: from.0.into(),
         group: group.0.into(),
         first: u64::from(to.0).into(),
@@ -31,13 +38,18 @@ pub fn encode(group: GroupId, from: NodeId, to: NodeId, payload: &[u8]) -> Vec<u
     [head.as_bytes(), payload, &PADDING].concat()
 }
 
-/// The sender and the payload. `None` for other kinds, clusters and receivers.
+/// The sender, the topic and the payload. `None` for other kinds, clusters and receivers.
 #[must_use]
-pub fn decode(bytes: &[u8], group: GroupId, own: NodeId) -> Option<(NodeId, &[u8])> {
+pub fn decode(bytes: &[u8], group: GroupId, own: NodeId) -> Option<(NodeId, Topic, &[u8])> {
     let (head, rest) = ControlDatagram::ref_from_prefix(bytes).ok()?;
     let payload = rest.strip_suffix(&PADDING).filter(|it| it.len() <= MESSAGE_BYTES_MAX)?;
-    (head.kind == KIND_PROGRAM && head.first.get() == u64::from(own.0) && is_ours(bytes, group))
-        .then_some((NodeId(head.node.get()), payload))
+    let topic =
+        [Topic::Program, Topic::Readers].into_iter().find(|topic| *topic as u8 == head.kind)?;
+    (head.first.get() == u64::from(own.0) && is_ours(bytes, group)).then_some((
+        NodeId(head.node.get()),
+        topic,
+        payload,
+    ))
 }
 
 /// A token bucket.
@@ -72,8 +84,11 @@ mod tests {
 
     #[test]
     fn message_is_read_only_by_its_receiver() {
-        let bytes = encode(GroupId(7), NodeId(1), NodeId(2), b"hello");
-        assert_eq!(decode(&bytes, GroupId(7), NodeId(2)), Some((NodeId(1), &b"hello"[..])));
+        let bytes = encode(GroupId(7), NodeId(1), NodeId(2), Topic::Program, b"hello");
+        assert_eq!(
+            decode(&bytes, GroupId(7), NodeId(2)),
+            Some((NodeId(1), Topic::Program, &b"hello"[..]))
+        );
         assert_eq!(decode(&bytes, GroupId(7), NodeId(0)), None);
         assert_eq!(decode(&bytes, GroupId(8), NodeId(2)), None);
     }

@@ -10,6 +10,7 @@ use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::limits::{
     COMMAND_BYTES_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX, WINDOW_BYTES_DEFAULT,
 };
+use quorate_base::link::InitialDurability;
 use quorate_base::link::{
     AllocatorLink, ControlLink, ControlToCore, CoreWakers, Durability, DurabilityLevel, Identity,
     NoWake, Shared, SharedWords, SyncLink, link,
@@ -135,10 +136,10 @@ pub fn test_settings(
         segment_bytes: SEGMENT_BYTES_DEFAULT,
         window_bytes: WINDOW_BYTES_DEFAULT,
         command_bytes_max: COMMAND_BYTES_MAX,
-        durability: Durability {
+        durability: InitialDurability::chosen(Durability {
             leader: DurabilityLevel::Memory,
             follower: DurabilityLevel::Memory,
-        },
+        }),
         heartbeat_ns: 10 * Nanos::MILLISECOND,
         leader_timeout_ns: 150 * Nanos::MILLISECOND,
         multicast: false,

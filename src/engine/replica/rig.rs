@@ -14,6 +14,7 @@ use super::core::{Core, Now};
 use super::settings::CoreSettings;
 use crate::core_parts::{CoreParts, test_settings};
 use quorate_base::frame::Kind;
+use quorate_base::link::InitialDurability;
 use quorate_base::link::{
     AllocatorLink, ControlLink, ControlToCore, CoreToControl, CoreToSync, Durability,
     DurabilityLevel, LogChunk, SegmentReady, Shared, SyncLink, SyncToCore,
@@ -254,7 +255,10 @@ pub(crate) fn settings(node: u16, nodes: u16) -> CoreSettings {
         segment_bytes: SEGMENT_BYTES,
         window_bytes: WINDOW_BYTES,
         command_bytes_max: 8192,
-        durability: Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory },
+        durability: InitialDurability::chosen(Durability {
+            leader: DurabilityLevel::Disk,
+            follower: DurabilityLevel::Memory,
+        }),
         multicast: true,
         hash_interval: 16,
         in_flight_max: 64,

@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 
 use quorate_base::limits::NODES_MAX;
-use quorate_base::link::{Durability, Identity};
+use quorate_base::link::{Identity, InitialDurability};
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{GroupId, NodeId};
 use quorate_machine::session::StateLimits;
@@ -39,7 +39,7 @@ pub struct CoreSettings {
     /// Largest command, bytes.
     pub command_bytes_max: usize,
     /// The durability policy until a log entry sets one.
-    pub durability: Durability,
+    pub durability: InitialDurability,
     /// Silence after which a leader sends a heartbeat, ns.
     pub heartbeat_ns: u64,
     /// A voter whose newest echo is older than this no longer counts for check-quorum, ns.

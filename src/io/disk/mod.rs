@@ -22,3 +22,4 @@ pub mod test_directory;
 pub(super) mod uncounted;
 #[doc(hidden)]
 pub mod unfinished;
+pub mod volatile;

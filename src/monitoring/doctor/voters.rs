@@ -36,7 +36,7 @@ fn bootstrap(may_bootstrap: bool) -> Check {
         return Check::good(NAME, "with an empty disk, this node creates no cluster");
     }
     let detail = "if all voters start with empty disks, they create a second, empty cluster";
-    let fix = "set node.bootstrap = false on every node, now that the cluster exists";
+    let fix = "remove node.bootstrap = true from every node's configuration";
     Check::note(NAME, detail, fix)
 }
 

@@ -55,7 +55,11 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> EngineError {
 }
 
 fn check(file: &Path, text: &str, start: &StartOptions) -> Result<Settings, EngineError> {
-    start.lay(ConfigBuilder::new().text(file, text)).check().map_err(EngineError::Config)
+    // Opening an empty directory is the request for a new cluster.
+    start
+        .lay(ConfigBuilder::new().text(file, text).set("node.bootstrap", "true"))
+        .check()
+        .map_err(EngineError::Config)
 }
 
 /// Generates a cluster ID, and writes the configuration file with the cluster's permanent settings.

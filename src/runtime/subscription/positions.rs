@@ -1,9 +1,8 @@
 //! The file in which a node keeps its subscribers' positions, so that a restart hides none that is absent.
 //!
-//! Each line is `STREAM NEXT GENERATION LOST_AT`, and for an identity then `NAME CREDENTIAL`. `LOST_AT` is
-//! 0 unless messages are lost. The file is not synced, because an old position only makes a margin look smaller.
+//! Each line is `STREAM NEXT GENERATION LOST_AT`, and for an identity then `NAME CREDENTIAL SEEN_AT`. `LOST_AT` is
+//! 0 unless messages are lost. Members send each other the same lines.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -12,6 +11,7 @@ use std::thread::{self, JoinHandle};
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::text::escape;
 use quorate_base::types::{Generation, Timestamp};
+use quorate_io::disk::ownership::Owner;
 use quorate_sdk::security::directory::Login;
 
 /// Every release ignores a dot file in the data directory.
@@ -29,11 +29,13 @@ pub(super) struct Position {
     pub(super) generation: Generation,
     /// Since when retention has been past it.
     pub(super) lost_at: Option<Timestamp>,
+    /// When a node last had the subscriber connected, by that node's clock.
+    pub(super) seen_at: Timestamp,
 }
 
 impl Position {
     /// A line without its newline was cut short.
-    fn parse(line: &str) -> Option<Self> {
+    pub(super) fn parse(line: &str) -> Option<Self> {
         let mut words = line.strip_suffix('\n')?.split(' ');
         let stream = StreamName::parse_subscribed(words.next()?.as_bytes()).ok();
         let stream = stream.filter(|stream| *stream != StreamName::LOG)?;
@@ -49,7 +51,18 @@ impl Position {
             }
             None => None,
         };
-        Some(Self { login, stream, next, generation, lost_at })
+        let seen_at = Timestamp(words.next().map_or(Ok(0), str::parse).ok()?);
+        Some(Self { login, stream, next, generation, lost_at, seen_at })
+    }
+
+    pub(super) fn line(&self) -> String {
+        let Self { login, stream, next, generation, lost_at, seen_at } = self;
+        let identity = login.map(|login| format!(" {} {} {}", login.name(), login.id(), seen_at.0));
+        format!(
+            "{stream} {next} {generation} {}{}\n",
+            lost_at.map_or(0, |at| at.0),
+            identity.unwrap_or_default()
+        )
     }
 
     /// Moves a position that a recovery or a restore has cut off back to the cut, as the subscriber must.
@@ -102,20 +115,13 @@ impl PositionFile {
             return;
         }
         self.finish();
-        let mut text = String::new();
-        for Position { login, stream, next, generation, lost_at } in positions {
-            let _ = write!(text, "{stream} {next} {generation} {}", lost_at.map_or(0, |at| at.0));
-            if let Some(login) = login {
-                let _ = write!(text, " {} {}", login.name(), login.id());
-            }
-            text.push('\n');
-        }
+        let text: String = positions.map(|position| position.line()).collect();
         if text == self.text && !self.is_failing {
             return;
         }
         self.text.clone_from(&text);
         let (new, path) = (self.directory.join(NEW_NAME), self.directory.join(NAME));
-        let write = move || fs::write(&new, text).and_then(|()| fs::rename(&new, path));
+        let write = move || Owner::default().replace(&new, &path, 0o600, text.as_bytes());
         match thread::Builder::new().name("quorate-margins".to_owned()).spawn(write) {
             Ok(writer) => self.writer = Some(writer),
             Err(error) => self.note(Some(&error)),

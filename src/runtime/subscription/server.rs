@@ -264,9 +264,18 @@ impl Server {
     /// Exchanges state with the control thread, and checks every connection's deadlines.
     fn tick(&mut self, now: Nanos) {
         super::roster::publish(&self.state, self.peers.values(), &self.output, now);
+        let heard = core::mem::take(&mut self.state.lock().positions_in);
+        for line in heard {
+            self.margins.learn(&line, now);
+        }
         let node = (&mut self.output, self.currency.stale().is_none().then_some(&self.access));
         if let Some(margins) = self.margins.tick(self.peers.values(), node, now) {
-            self.state.lock().margins = margins;
+            let shared = self.margins.shared();
+            let late = self.margins.take_late();
+            let mut state = self.state.lock();
+            state.margins = margins;
+            state.positions_out = shared;
+            state.late_readers.extend(late);
         }
         self.counters.subscribers = self.places() as u64;
         self.counters.stalled = self.peers.values().filter(|peer| peer.is_stalled()).count() as u64;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rustls::ServerConfig;
 
 use super::access::KeyPasswords;
+use super::margins::LateReader;
 use quorate_admin::telemetry::subscribers::{Measured, Roster};
 use quorate_subscription::currency::Verdict;
 
@@ -39,6 +40,12 @@ pub(crate) struct ServerState {
     pub(crate) counters: Counters,
     pub(crate) roster: Roster,
     pub(crate) margins: Arc<[Measured]>,
+    /// The positions of readers that the other members have yet to be sent, as lines.
+    pub(crate) positions_out: Vec<String>,
+    /// Such lines from other members. The control thread adds them, and the server takes them.
+    pub(crate) positions_in: Vec<String>,
+    /// The readers that have yet to be reported.
+    pub(crate) late_readers: Vec<LateReader>,
     /// A lack of open files, or a problem with the file of positions, that has not been reported yet.
     pub(crate) host_problem: Option<String>,
 }
@@ -57,6 +64,9 @@ impl SharedState {
             counters: Counters::default(),
             roster: Roster::default(),
             margins: Arc::default(),
+            positions_out: Vec::new(),
+            positions_in: Vec::new(),
+            late_readers: Vec::new(),
             host_problem: None,
         };
         Self(Arc::new(Mutex::new(state)))

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::addresses::{ADDRESS_FIELDS, endpoint};
 use super::cpu_list;
+use super::durability::FOLLOWER_LEVEL;
 use super::enums::{Idle, RungName, Scheduling, TransportKind};
 use super::error::{ConfigError, ConfigErrors, Rule};
 use super::keys::{Default, KEYS, Key, find};
@@ -352,7 +353,11 @@ impl Reader<'_> {
             command_bytes_max: self.number("group.command_bytes_max") as usize,
             durability: Durability {
                 leader: level("group.durability.leader"),
-                follower: level("group.durability.follower"),
+                follower: level(if self.value(FOLLOWER_LEVEL).is_some() {
+                    FOLLOWER_LEVEL
+                } else {
+                    "group.durability.leader"
+                }),
             },
             state_hash_interval: self.number("group.state_hash_interval"),
             sessions_max: self.number("group.sessions_max") as usize,

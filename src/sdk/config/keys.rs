@@ -171,7 +171,7 @@ pub const KEYS: &[Key] = &[
     key(
         "group.durability.follower",
         ValueKind::Word(RungName::NAMES),
-        Default::Text("memory"),
+        Default::Absent("the leader's level"),
         "Where a follower must have stored an entry before its acknowledgement counts towards commit. This is the initial value; `quorate set durability` changes it.",
     ),
     key(
@@ -357,8 +357,8 @@ pub const KEYS: &[Key] = &[
     key(
         "node.bootstrap",
         ValueKind::Flag,
-        Default::Flag(true),
-        "Let this node create an empty cluster when no voter has data. Set it to false after the first start, so that emptied hosts cannot begin a second history. An empty node still joins a cluster, or a node with a restored backup.",
+        Default::Flag(false),
+        "Create an empty cluster whenever no voter has data, without `quorate bootstrap`. Use it only for clusters that you throw away, because hosts that start without their disks then begin a second history.",
     ),
     key(
         "node.pack_runs",
@@ -733,6 +733,12 @@ pub const KEYS: &[Key] = &[
         "Delete this node's oldest output messages while its output segments are larger than this. 0 disables.",
     ),
     key(
+        "output.reader_bytes",
+        bytes(0, 1 << 50),
+        Default::Absent("as long as the disk has room"),
+        "Keep messages beyond their retention for a reader with a grant for all streams, until the output segments are larger than this.",
+    ),
+    key(
         "output.retention_age_s",
         number(0, 1 << 32, "s"),
         Default::Number(0),
@@ -755,6 +761,12 @@ pub const KEYS: &[Key] = &[
         number(50, 600_000, "ms"),
         Default::Number(1000),
         "Consider the disk stalled when pending writes make no progress for this long. A stalled leader steps down if another node can lead.",
+    ),
+    key(
+        "disk.allow_tmpfs",
+        ValueKind::Flag,
+        Default::Flag(false),
+        "Let a data directory on tmpfs or ramfs pass for a disk, as a test may want. A reboot loses its data. Otherwise such a directory needs the durability `memory`.",
     ),
     key(
         "scrub.interval_s",

@@ -22,6 +22,7 @@ mod capacity;
 mod check;
 mod cpu_list;
 mod drill;
+pub mod durability;
 mod enums;
 mod error;
 pub mod http;
@@ -31,6 +32,7 @@ mod keys;
 mod layers;
 mod members;
 pub mod paths;
+pub mod permit;
 pub mod priority;
 #[doc(hidden)]
 pub mod service;

@@ -35,7 +35,7 @@ impl Settings {
     #[doc(hidden)]
     #[must_use]
     pub fn service_name(&self) -> &str {
-        match self.assigned_service() {
+        match self.assigned(KEY) {
             Some(Assigned { value: Value::Text(name), .. }) => name,
             _ => self.group.service.name(),
         }
@@ -66,7 +66,7 @@ impl Settings {
             Err(_) => format!("{message}. This program runs {}", quoted(running)),
         };
         Err(ConfigErrors(vec![ConfigError {
-            origin: self.assigned_service().map_or(Origin::Default, |it| it.origin.clone()),
+            origin: self.assigned(KEY).map_or(Origin::Default, |it| it.origin.clone()),
             key: KEY.to_owned(),
             found: Some(quoted(named)),
             rule: Rule::Syntax { message },
@@ -85,9 +85,5 @@ impl Settings {
             }
         }
         self
-    }
-
-    fn assigned_service(&self) -> Option<&Assigned> {
-        self.effective.iter().find(|(key, _)| key == KEY)?.1.as_ref()
     }
 }

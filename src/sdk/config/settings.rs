@@ -154,7 +154,7 @@ pub struct NodeSettings {
     pub pack_runs: bool,
     /// Whether this node, as leader, finalizes an upgrade as soon as it can.
     pub auto_finalize: bool,
-    /// Whether this node may help to create an empty cluster.
+    /// Whether this node creates an empty cluster without being asked to.
     pub bootstrap: bool,
 }
 
@@ -322,6 +322,21 @@ impl Settings {
     #[must_use]
     pub fn effective(&self) -> &[(String, Option<Assigned>)] {
         &self.effective
+    }
+
+    /// The value and origin of a key, unless it is unset.
+    pub(super) fn assigned(&self, key: &str) -> Option<&Assigned> {
+        self.effective.iter().find(|(name, _)| name == key)?.1.as_ref()
+    }
+
+    /// The value of `output.reader_bytes`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn output_reader_bytes(&self) -> u64 {
+        match self.assigned("output.reader_bytes").map(|it| &it.value) {
+            Some(super::Value::Number(bytes)) => *bytes,
+            _ => u64::MAX,
+        }
     }
 
     /// The value of `access.operators`.

@@ -62,6 +62,9 @@ pub enum NodeError {
         /// The node's data directory.
         directory: PathBuf,
     },
+    /// The data directory is in memory, but the durability counts on a disk.
+    #[error("{0}")]
+    NoDisk(String),
     /// A file has a format version that this program does not read.
     #[error("{}: {what}", path.display())]
     Version {

@@ -126,8 +126,18 @@ impl Directory {
         self.read().is_valid(login)
     }
 
+    /// The login of the credential that has replaced this one, or else this one.
+    #[must_use]
+    pub fn renewed(&self, login: Login) -> Login {
+        self.read()
+            .registry
+            .find(login.name)
+            .map_or(login, |issued| Login { id: issued.id, ..login })
+    }
+
     /// Whether the login may read all private streams, and so the log.
-    pub(crate) fn reads_all(&self, login: &Login) -> bool {
+    #[must_use]
+    pub fn reads_all(&self, login: &Login) -> bool {
         self.is_valid(login) && self.read().registry.has_grant(login.name, None)
     }
 

@@ -233,7 +233,7 @@ pub(crate) struct Checks {
     /// Takes the place of `effects`, and is never suspended.
     pub(crate) bank: Option<Bank>,
     /// Checks are suspended, because the quorum was lost permanently or the service panics.
-    rests: bool,
+    pub(crate) rests: bool,
     /// The last node whose service was made to diverge.
     last_diverged: Option<usize>,
     /// The survivor of a forced recovery. Its log is still checked for duplicate commands.

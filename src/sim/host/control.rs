@@ -494,6 +494,21 @@ impl World {
             Record::HardState(_) => unreachable!("its write takes time"),
             Record::FeatureLevel(level) => files.0.mark_level(level),
             Record::Wait(wait) => files.0.store_wait(wait),
+            Record::PeerNotes => {
+                files.0.store_peers(self.process(node).controller.rollbacks().notes())
+            }
+            Record::SetBack(seen) => {
+                // The scenarios that set a volume back rest the checkers.
+                if !self.checks.rests && !self.is_blank(node) && self.plan.mutant.is_none() {
+                    let text = format!("node {node} is found set back, but has lost nothing");
+                    return Err(Violation::new("durable_lost", text));
+                }
+                return Ok(self
+                    .process(node)
+                    .store
+                    .update(|state| state.admit_rollback(seen))
+                    .is_ok());
+            }
             Record::DiscardReported => self.operator.discards.lend().forget_discard(self, node)?,
             Record::Finalizing => self.store_finalizing_marker(node)?,
             Record::PauseConfirmed(since) => return Ok(files.confirm_pause(since).is_ok()),

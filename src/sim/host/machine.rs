@@ -43,6 +43,7 @@ use quorate_base::frame::levels::BACKUP_MARKERS;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::generations::may_be_forced_on;
+use quorate_base::link::InitialDurability;
 use quorate_base::link::calls::CallChannels;
 use quorate_base::link::{
     ControlLink, CoreWakers, DurabilityLevel, EventReceiver, HardState, NoWake, Shared,
@@ -329,6 +330,8 @@ pub(crate) struct Machine {
     pub(crate) wants_overwrite: bool,
     /// `quorate readdress` has run, and the log does not have the new addresses yet.
     pub(crate) has_readdress_marker: bool,
+    /// The node creates a cluster if no voter has data.
+    pub(crate) may_bootstrap: bool,
     /// The node has an older release than the log needs, until about this time.
     pub(crate) old_release_until: Option<Nanos>,
     pub(crate) finalizing: Finalizing,
@@ -384,6 +387,7 @@ impl Machine {
                 || plan.is_scripted_tie_breaker(node),
             wants_overwrite: false,
             has_readdress_marker: false,
+            may_bootstrap: true,
             old_release_until: None,
             finalizing: Finalizing::default(),
             release_level: plan.first_release_level(),
@@ -629,7 +633,9 @@ impl Machine {
         let notes = StartNotes::take(&disk, recovered.tail.position);
         let action = "reading the notes".to_owned();
         let notes = notes.map_err(|error| RecoveryError::Io { action, error })?;
-        let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers, notes };
+        let peers = self.files.0.peers();
+        let log =
+            RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers, notes, peers };
 
         let shared: Shared = Arc::new(SharedWords::default());
         let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());
@@ -742,7 +748,8 @@ impl Machine {
             segment_bytes: plan.segment_bytes,
             window_bytes: plan.window_bytes,
             command_bytes_max: COMMAND_BYTES_MAX,
-            durability: plan.durability,
+            durability: InitialDurability::chosen(plan.durability),
+            may_bootstrap: self.may_bootstrap,
             hash_interval: HASH_INTERVAL,
             limits: plan.state_limits(),
             book: BookLimits::default(),

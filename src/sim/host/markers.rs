@@ -17,8 +17,10 @@ use crate::check::Violation;
 use quorate_assembly::settings::LevelMarkers;
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::generations::{Discarded, RestoredPoint, Wait};
+use quorate_base::peer_notes::PeerNotes;
 use quorate_base::types::{Leadership, Term};
 use quorate_journal::state::history_notes;
+use quorate_journal::state::peer_notes;
 use quorate_journal::storage::memory_disk::MemoryDisk;
 use quorate_replica::maintenance::skip_files::TextFiles;
 
@@ -36,6 +38,16 @@ pub(crate) struct Markers {
 }
 
 impl Markers {
+    /// Other files with the same markers and notes.
+    #[cfg(all(test, feature = "slow-tests"))]
+    pub(crate) fn snapshot(&self) -> Self {
+        Self {
+            files: Rc::new(self.files.as_ref().clone()),
+            notes: self.notes.snapshot(),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn mark_level(&self, level: u64) {
         self.files.borrow_mut().insert(level.to_string(), String::new());
     }
@@ -55,6 +67,14 @@ impl Markers {
     pub(crate) fn levels(&self) -> LevelMarkers {
         let used = (1..=NEWEST_LEVEL).filter(|level| self.has_level(*level)).collect();
         LevelMarkers { used, is_finalizing: self.is_finalizing() }
+    }
+
+    pub(crate) fn store_peers(&self, notes: &PeerNotes) {
+        peer_notes::store(&self.notes, notes).expect("the disk is in memory");
+    }
+
+    pub(crate) fn peers(&self) -> PeerNotes {
+        peer_notes::read(&self.notes).expect("the disk is in memory")
     }
 
     pub(crate) fn store_wait(&self, wait: Option<Wait>) {

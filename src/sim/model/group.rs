@@ -22,6 +22,7 @@ use quorate_journal::state::node_state::{BootId, NodeState, StartDecision, Start
 use quorate_replica::leader::quorum::{LeaderSide, Progress, commit_position};
 
 use crate::model::explore::{Model, Part, fingerprint};
+use quorate_control::election::Founding;
 
 const NODES_MAX: usize = 5;
 const TERMS_MAX: usize = 5;
@@ -236,6 +237,7 @@ impl Group {
                 (false, false) => VoterStatus::Clean,
             },
             won_founding: disk.won_founding,
+            founding: Founding::Asked,
             left: disk.left,
             may_ack_memory: disk.may_ack_memory,
             incarnation: disk.incarnation,

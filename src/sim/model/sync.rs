@@ -34,6 +34,7 @@ use crate::model::small::{
     FRAME, Log, append, append_list, blank_log, bytes_of, common, copy, entries, leadership,
     list_in, recency,
 };
+use quorate_control::election::Founding;
 
 const NODES_MAX: usize = 5;
 const TERMS_MAX: usize = 12;
@@ -216,6 +217,7 @@ impl Sync {
             vote: None,
             standing: VoterStatus::Clean,
             won_founding: false,
+            founding: Founding::Asked,
             left: false,
             may_ack_memory: true,
             incarnation: Incarnation(0),

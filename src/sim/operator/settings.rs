@@ -91,7 +91,6 @@ pub(crate) fn see_setting(world: &mut World, node: usize, event: &Event) -> Resu
         return Ok(());
     }
     world.coverage.hit("durability-raised", 1);
-    world.process(node).controller.ignore_configured_durability();
     let on_disk = |value| {
         let policy = Durability::of_value(value).expect("an operator has set it");
         [policy.leader, policy.follower].map(|level| level == DurabilityLevel::Disk)

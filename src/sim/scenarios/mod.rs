@@ -36,6 +36,7 @@ mod startup;
 mod storage;
 mod store;
 mod terms;
+mod volumes;
 
 use super::Plan;
 use crate::faults::{Fault, Strike};

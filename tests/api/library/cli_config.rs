@@ -127,7 +127,11 @@ fn a_key_file_that_others_may_read_or_that_is_wrong_is_refused() {
     assert_eq!(code(&check()), 1, "it is not there");
 
     quorate(&folder, &["init", "--nodes", "1", "--dir", "h", "--no-keys"]);
-    assert_eq!(fs::read_dir(folder.0.join("h")).unwrap().count(), 2, "a configuration and a list");
+    assert_eq!(
+        fs::read_dir(folder.0.join("h")).unwrap().count(),
+        3,
+        "a configuration, a list and a permit"
+    );
     let open = quorate(&folder, &["config", "check", "h/node-0.toml"]);
     assert!(out(&open).contains("datagrams are not authenticated"), "{}", out(&open));
     assert!(out(&open).contains("connections are not encrypted"), "{}", out(&open));

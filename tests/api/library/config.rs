@@ -56,7 +56,7 @@ fn a_small_file_and_the_defaults_make_settings() {
     assert_eq!(settings.own().data, "127.0.0.1:7002".parse().unwrap());
     assert_eq!(settings.members[2].name, "node-2");
     assert_eq!(settings.group.durability.leader, DurabilityLevel::Disk);
-    assert_eq!(settings.group.durability.follower, DurabilityLevel::Memory);
+    assert_eq!(settings.group.durability.follower, DurabilityLevel::Disk);
     assert_eq!(settings.threads.idle, Idle::Adaptive);
     assert_eq!(settings.group.service, ServiceKind::Echo);
     assert_eq!(settings.transport.kind, TransportKind::Auto);

@@ -151,7 +151,7 @@ impl Group {
             transport: TransportKind::Unicast,
             multicast_port: 0,
             members: (0..nodes).map(address).collect(),
-            settings: Vec::new(),
+            settings: vec![("node.bootstrap".into(), "true".into())],
         };
         let disks: Vec<_> = (0..nodes).map(|_| Stalling::default()).collect();
         let open = |(node, disk): (usize, &Stalling)| {

@@ -594,7 +594,7 @@ fn three_engines_are_a_group() {
         transport: TransportKind::Unicast,
         multicast_port: 0,
         members: members.collect(),
-        settings: Vec::new(),
+        settings: vec![("node.bootstrap".into(), "true".into())],
     };
     fs::create_dir_all(folder.0.path()).unwrap();
     let open = |node: usize| {
@@ -642,7 +642,7 @@ fn open_restarting_restarts_the_node_on_a_custom_environment() {
         transport: TransportKind::Unicast,
         multicast_port: 0,
         members: (0..2).map(member).collect(),
-        settings: Vec::new(),
+        settings: vec![("node.bootstrap".into(), "true".into())],
     };
     let open = |node: usize| {
         let file = folder.0.path().join(Bootstrap::file_name(node));

@@ -58,8 +58,8 @@ fn one_node_keeps_its_log_where_the_program_says() {
     assert!(matches!(&refused, EngineError::Node(NodeError::Environment(_))), "{refused}");
 
     assert_eq!(engine.stop(), Ended::Orderly);
-    let markers =
-        [10, 3, 4, 5, 6, 7, 8, 9].map(|level| format!("needs-newer-quorate-feature-level-{level}"));
+    let markers = [10, 11, 3, 4, 5, 6, 7, 8, 9]
+        .map(|level| format!("needs-newer-quorate-feature-level-{level}"));
     let mut names = files(folder.path());
     // These exist only if a command happened to be slow.
     names.retain(|name| !name.starts_with(".slow-"));
@@ -99,6 +99,7 @@ fn group<E: Environment>(
         multicast_port: 0,
         members: (0..3).map(|_| address()).collect(),
         settings: vec![
+            ("node.bootstrap".into(), "true".into()),
             ("group.state_hash_interval".into(), "50".into()),
             // A busy host must not cause an election.
             ("timing.leader_timeout_ms".into(), "3000".into()),

@@ -8,6 +8,7 @@ use quorate::link::{Durability, DurabilityLevel};
 use quorate::replica::leader::quorum::majority;
 use quorate::runtime::config::ConfigBuilder;
 use quorate::types::{Incarnation, Leadership, Nanos, NodeId};
+use quorate_control::election::Founding;
 
 /// Votes that win among so many voters.
 fn elects(voters: usize) -> usize {
@@ -19,6 +20,7 @@ fn elects(voters: usize) -> usize {
         vote: None,
         standing: VoterStatus::Clean,
         won_founding: false,
+        founding: Founding::Asked,
         left: false,
         may_ack_memory: false,
         incarnation: Incarnation(1),

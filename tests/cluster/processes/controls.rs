@@ -30,7 +30,7 @@ fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     assert_eq!(leader(&mut group), 0);
     let all = out(&group.run(1, "set", &[]));
-    assert!(all.contains("durability   disk/memory    configuration"), "{all}");
+    assert!(all.contains("durability   disk/disk      configuration"), "{all}");
     assert!(all.contains("takeover     manual         default"), "{all}");
     assert!(all.contains("start-wait   5s             default"), "{all}");
     // Refused by name, before or by the node.
@@ -117,7 +117,7 @@ fn an_order_is_given_to_any_node_and_judged_where_it_is_given() {
 
 /// Every control: what it is without an order, what it is set to, and what it does not take.
 const CONTROLS: [(&str, &str, &str, &str); 3] = [
-    ("durability", "disk/memory", "disk/disk", "disk/paper"),
+    ("durability", "disk/disk", "disk/memory", "disk/paper"),
     ("takeover", "manual", "automatic", "sometimes"),
     ("start-wait", "5s", "7s", "5 apples"),
 ];

@@ -547,7 +547,7 @@ fn a_stranger_among_blank_nodes_keeps_the_group_from_being_founded() {
     let mut group = Group::found(3, "echo", &[SMALL, BRISK].concat());
     group.start_node(0);
     group.start_node(1);
-    group.start_node_with(2, &["group.durability.follower=disk"]);
+    group.start_node_with(2, &["group.durability.follower=memory"]);
     for node in 0..3 {
         wait_refused(&group, node, "group.durability.follower");
     }

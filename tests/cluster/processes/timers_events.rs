@@ -437,7 +437,12 @@ fn a_timer_and_events_survive_a_killed_leader() {
         transport: TransportKind::Unicast,
         multicast_port: 0,
         members: members.collect(),
-        settings: STEADY.iter().filter_map(|pair| pair.split_once('=')).map(owned).collect(),
+        settings: STEADY
+            .iter()
+            .chain(&["node.bootstrap=true"])
+            .filter_map(|pair| pair.split_once('='))
+            .map(owned)
+            .collect(),
     };
     fs::create_dir_all(folder.0.path()).unwrap();
     let files = [0, 1, 2].map(|node| {

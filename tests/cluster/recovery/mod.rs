@@ -5,3 +5,4 @@ mod matrix;
 mod rollback;
 mod sole_voter;
 mod startup_repair;
+mod volumes;

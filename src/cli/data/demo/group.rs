@@ -20,6 +20,7 @@ use crate::failure::Failure;
 use crate::host::free_ports::free_doors;
 use crate::host::launcher::{self, Process, this_program};
 use crate::node::unanswered::request;
+use quorate_io::disk::volatile::temporary_directory_on_disk;
 
 /// How long nodes may take to start, to settle, and to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -72,7 +73,7 @@ impl Group {
 
     fn new(args: &Args, seed: u64) -> Result<Self, Failure> {
         let name = format!("quorate-demo-{}-{seed:x}", std::process::id());
-        let folder = args.keep.clone().unwrap_or_else(|| std::env::temp_dir().join(&name));
+        let folder = args.keep.clone().unwrap_or_else(|| temporary_directory_on_disk().join(&name));
         fs::create_dir_all(&folder).map_err(|error| {
             Failure::usage(format!(
                 "cannot create {}: {error}; name a writable directory with --keep or TMPDIR",

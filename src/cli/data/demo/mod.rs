@@ -84,7 +84,7 @@ pub struct Args {
     #[arg(long, value_name = "BYTES", default_value = "32", value_parser = units::size)]
     payload: u64,
     /// Set where entries are stored before they commit; with a single level, followers use memory
-    #[arg(long, value_name = "LEADER/FOLLOWERS", default_value = "disk/memory",
+    #[arg(long, value_name = "LEADER/FOLLOWERS", default_value = "disk/disk",
           value_parser = ["memory/memory", "disk/memory", "disk/disk", "memory", "disk"])]
     durability: String,
     /// Drop this fraction of the datagrams at every node and at the client, 0 to 1

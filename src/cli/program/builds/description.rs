@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use quorate_admin::upgrade::UpgradeState;
 use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
-use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::frame::levels::{Capability, NEWEST_LEVEL};
 use quorate_machine::service::Service;
 use quorate_runtime::node::process::{Running, stored_level};
 use quorate_sdk::config::{Settings, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
+use quorate_sdk::config::durability::FOLLOWER_LEVEL;
 
 /// What a program would run with a configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -77,6 +78,19 @@ impl Description {
                 let advice = how_to_change(key, running);
                 return Err(format!("{key} has changed from {before} to {after}; {advice}"));
             }
+        }
+        // Without its key, the followers' level depends on the log.
+        let is_new = status
+            .upgrade
+            .as_ref()
+            .is_some_and(|it| Capability::DiskByDefault.is_enabled_at(it.feature_level));
+        let [before, after] = [keys, &self.keys].map(|keys| {
+            let default = keys.get("group.durability.leader").filter(|_| is_new);
+            keys.get(FOLLOWER_LEVEL).or(default).map_or("memory", |level| level.trim_matches('"'))
+        });
+        if before != after && status.controls.durability.from != "log" {
+            let advice = how_to_change(FOLLOWER_LEVEL, running);
+            return Err(format!("{FOLLOWER_LEVEL} has changed from {before} to {after}; {advice}"));
         }
         for limit in &status.capacities {
             if let Some(room) = self.room.get(&limit.name).filter(|room| **room < limit.limit) {

@@ -28,6 +28,7 @@ type Checked = Result<Option<String>, String>;
 
 pub(crate) fn check(settings: &Settings) -> Findings {
     let (mut findings, now) = (Findings::default(), SystemTime::now());
+    findings.errors.extend(settings.check_disk().err().map(|error| error.to_string()));
     let mut file = |key: &str, path: Option<&Path>, check: &dyn Fn(&Path) -> Checked| {
         let Some(path) = path else { return };
         match check(path) {

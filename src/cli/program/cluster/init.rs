@@ -31,10 +31,15 @@ use super::delta_control;
 use super::member_file::{self, ListedNode, MemberFileError};
 use crate::failure::{Failure, Outcome};
 use crate::security::cert::DAYS;
+use quorate_base::text::escape;
+use quorate_sdk::config::permit::Permit;
 
 /// Create the configuration files, keys and certificates of a new cluster
 ///
 /// Writes one configuration per node, and prints the paths of all files. Never overwrites a file.
+///
+/// Nodes that start from these files before the next reboot create the cluster. With copies of the
+/// files, start all voters and run `quorate bootstrap` once.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Number of nodes, all on this host's loopback address
@@ -114,6 +119,14 @@ pub(crate) fn run(args: &Args, own_service: Option<&str>) -> Outcome {
         return Err(Failure::usage(format!("{why}. Nothing was written")));
     }
     let (paths, voters) = write_all(args, &dir, &founding)?;
+    if args.from_backup.is_none()
+        && let Err(error) = Permit::grant(&dir, founding.group)
+    {
+        complain(&format!(
+            "warning: {}: {error}. Run `quorate bootstrap` once the nodes have started",
+            escape::path(&dir)
+        ));
+    }
     if let Some(warning) = first.site_warning() {
         complain(&format_args!("warning: {warning}"));
     }

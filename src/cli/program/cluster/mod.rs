@@ -1,5 +1,6 @@
 //! Subcommands that create, run, inspect and change a cluster.
 
+pub(crate) mod bootstrap;
 pub(crate) mod calls;
 mod client_file;
 pub(crate) mod config;

@@ -49,6 +49,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Action::Status => args.node.target()?.admin().upgrade_status()?,
         Action::Finalize { wait } => {
             let (target, deadline) = args.node.target_within(wait)?;
+            // The wait below explains why a node does not answer.
+            for change in target.admin().upgrade_status().iter().flat_map(|status| &status.enables)
+            {
+                complain(&format!("finalizing enables {}", escape::text(change)));
+            }
             let status = target.admin().finalize_upgrade(Duration::from_secs(wait))?;
             warn_of_inherited_names(&deadline);
             status

@@ -103,6 +103,13 @@ capabilities! {
     OrderRegister = 10;
     /// The log and the client channels carry an AEGIS MAC between hosts that compute it quickly.
     AegisMac = 10;
+
+    /// Followers sync an entry before it commits, unless an operator has chosen otherwise.
+    DiskByDefault = 11;
+    /// Members remember each other's progress, and notice a volume that was set back.
+    RollbackWatch = 11;
+    /// Members tell each other how far the readers of all streams have come.
+    SharedReaders = 11;
 }
 
 impl Capability {

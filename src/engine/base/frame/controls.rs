@@ -125,6 +125,14 @@ pub struct InForce {
     pub time: Timestamp,
 }
 
+impl InForce {
+    /// Whether somebody has asked for the value.
+    #[must_use]
+    pub fn is_chosen(&self) -> bool {
+        !self.by.bytes().is_empty()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -33,14 +33,17 @@ pub const LEVEL_8: u64 = 8;
 /// All rules that release 0.1.6 lacks.
 pub const LEVEL_9: u64 = 9;
 
-/// All rules that release 0.1.7 lacks. A new cluster starts at this level.
+/// All rules that release 0.1.7 lacks.
 pub const LEVEL_10: u64 = 10;
+
+/// All rules that release 0.1.8 lacks. A new cluster starts at this level.
+pub const LEVEL_11: u64 = 11;
 
 /// The lowest level at which a node leads. The first entry of a term raises an older log to it, so
 /// only the replay of stored entries meets a lower one.
 pub const LOWEST_LED_LEVEL: u64 = LEVEL_9;
 /// The highest level that this build understands.
-pub const NEWEST_LEVEL: u64 = LEVEL_10;
+pub const NEWEST_LEVEL: u64 = LEVEL_11;
 
 /// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
 pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";
@@ -54,16 +57,19 @@ pub const LEVEL_8_MARKER: &str = "needs-newer-quorate-feature-level-8";
 pub const LEVEL_9_MARKER: &str = "needs-newer-quorate-feature-level-9";
 /// The same for [`LEVEL_10`].
 pub const LEVEL_10_MARKER: &str = "needs-newer-quorate-feature-level-10";
+/// The same for [`LEVEL_11`].
+pub const LEVEL_11_MARKER: &str = "needs-newer-quorate-feature-level-11";
 /// Begins the name of every file that keeps older releases out, also of those that later releases add.
 pub const MARKER_PREFIX: &str = "needs-newer-quorate-";
 /// The markers that a backup can have, with their levels.
-pub const BACKUP_MARKERS: [(u64, &str); 6] = [
+pub const BACKUP_MARKERS: [(u64, &str); 7] = [
     (LEVEL_5, LEVEL_5_MARKER),
     (LEVEL_6, LEVEL_6_MARKER),
     (LEVEL_7, LEVEL_7_MARKER),
     (LEVEL_8, LEVEL_8_MARKER),
     (LEVEL_9, LEVEL_9_MARKER),
     (LEVEL_10, LEVEL_10_MARKER),
+    (LEVEL_11, LEVEL_11_MARKER),
 ];
 
 /// The level of a backup's marker with this name.
@@ -86,13 +92,16 @@ pub const IMAGE_VERSION_AT_LEVEL_8: u32 = 13;
 pub const IMAGE_VERSION_AT_LEVEL_9: u32 = 14;
 /// The version of the state image at [`LEVEL_10`].
 pub const IMAGE_VERSION_AT_LEVEL_10: u32 = 15;
+/// The version of the state image at [`LEVEL_11`].
+pub const IMAGE_VERSION_AT_LEVEL_11: u32 = 16;
 
 /// The level of the state image that begins with these bytes, or 0 if that is below [`LEVEL_5`].
 #[must_use]
 pub fn finalized_level_of_image(start: &[u8]) -> u64 {
     let version = start.strip_prefix(&IMAGE_MAGIC).and_then(<[u8]>::first_chunk::<4>);
     match version.map_or(0, |version| u32::from_le_bytes(*version)) {
-        IMAGE_VERSION_AT_LEVEL_10.. => LEVEL_10,
+        IMAGE_VERSION_AT_LEVEL_11.. => LEVEL_11,
+        IMAGE_VERSION_AT_LEVEL_10 => LEVEL_10,
         IMAGE_VERSION_AT_LEVEL_9 => LEVEL_9,
         IMAGE_VERSION_AT_LEVEL_8 => LEVEL_8,
         IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
@@ -127,6 +136,7 @@ pub const fn switched_level(level: u64) -> u64 {
         LEVEL_7 => LEVEL_7,
         LEVEL_8 => LEVEL_8,
         LEVEL_9 => LEVEL_9,
-        LEVEL_10.. => LEVEL_10,
+        LEVEL_10 => LEVEL_10,
+        LEVEL_11.. => LEVEL_11,
     }
 }

@@ -350,8 +350,8 @@ mod tests {
         let (mut levels, other) = (levels(), NodeId(1));
         let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
         let members = MemberList::of([0, 1].map(member)).unwrap();
-        assert_eq!(levels.bootstrap_level(&members), 10);
-        for (reported, level) in [(0, 10), (8, 10), (9, 9), (10, 10), (11, 10)] {
+        assert_eq!(levels.bootstrap_level(&members), 11);
+        for (reported, level) in [(0, 11), (8, 11), (9, 9), (10, 10), (11, 11), (12, 11)] {
             levels.record(other, reported, false);
             assert_eq!(levels.bootstrap_level(&members), level, "beside level {reported}");
         }
@@ -386,12 +386,12 @@ mod tests {
         let earlier = Release { feature_level: 7, service_versions: None, finalizing: true };
         levels.follow_finalizing(earlier);
         assert!(!levels.is_finalizing(), "that is the marker of an earlier upgrade");
-        levels.record(other, 10, false);
+        levels.record(other, 11, false);
         assert_eq!(levels.obstacles(&members, |node| node != other), [Obstacle::Absent(other)]);
         assert_eq!(levels.obstacles(&members, |_| true), []);
 
-        levels.record(other, 10, true);
-        let release = Release { feature_level: 10, service_versions: None, finalizing: true };
+        levels.record(other, 11, true);
+        let release = Release { feature_level: 11, service_versions: None, finalizing: true };
         levels.follow_finalizing(release);
         levels.store_markers(Nanos(0), &mut outputs);
         assert!(matches!(outputs.pop(), Some(Output::Store(Record::Finalizing))));
@@ -401,7 +401,7 @@ mod tests {
         assert!(!levels.may_switch(&members, |node| node != other));
         levels.record(other, 9, true);
         assert!(!levels.may_switch(&members, |_| true), "that marker is of an earlier upgrade");
-        levels.record(other, 10, false);
+        levels.record(other, 11, false);
         assert!(!levels.may_switch(&members, |_| true), "the other member was emptied");
     }
 

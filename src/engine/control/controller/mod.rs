@@ -49,7 +49,7 @@ use crate::cluster::service_version::VersionReports;
 use crate::cluster::skips::Skips;
 use crate::cluster::stop::{Closing, Ending, Surroundings};
 use crate::datagram::Datagram;
-use crate::election::{self, CoreStatus, Election, ElectionSettings};
+use crate::election::{self, CoreStatus, Election, ElectionSettings, Founding};
 use crate::forced_recovery::ancestry::Ancestry;
 use crate::forced_recovery::discards::Discards;
 use crate::forced_recovery::former_voters;
@@ -69,11 +69,16 @@ use crate::monitor::peer_progress::PeerProgress;
 use crate::monitor::stall::{CoreSample, Stalls};
 use crate::monitor::view::View;
 use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
+use crate::rollback::{Own, RollbackStart, RollbackWatch};
 use crate::sites::progress::Progress;
 use crate::sites::switch::Switch;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
-use quorate_base::link::{ControlToCore, CoreToControl, ListInForce, ListRequest, Shared};
+use quorate_base::link::{
+    ControlToCore, CoreToControl, InitialDurability, ListInForce, ListRequest, Shared, SharedWords,
+};
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Timestamp};
 
@@ -107,6 +112,8 @@ pub struct ControllerSettings {
     pub modes: Modes,
     pub ancestry: Ancestry,
     pub disk: DiskSettings,
+    pub durability: InitialDurability,
+    pub rollback: RollbackStart,
 }
 
 /// An input to the controller.
@@ -131,6 +138,10 @@ pub enum Input<'a> {
         record: Record,
         durable: bool,
     },
+    /// An operator asks for a new cluster.
+    Bootstrap,
+    /// Takes the place of a tick after an orderly stop, until [`RollbackWatch::may_leave`] holds.
+    Leaving,
     Tick,
     /// The core has stopped. Only the records of what it applied last are still stored.
     Stopped,
@@ -148,6 +159,8 @@ pub struct Controller {
     members: Changes,
     addresses: Addresses,
     validator: PeerValidator,
+    initial_durability: InitialDurability,
+    rollbacks: RollbackWatch,
     levels: FeatureLevels,
     service_versions: VersionRange,
     service_version: u32,
@@ -191,6 +204,8 @@ impl Controller {
         let nodes = settings.members.list().members().map(ListedMember::node);
         let mut version_reports = VersionReports::default();
         version_reports.hear(own, Some(settings.service_versions));
+        let is_suspect = settings.election.standing == VoterStatus::Clean
+            && Capability::RollbackWatch.is_enabled_at(settings.levels.in_use());
         let mut election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
         election.set_was_set_aside(settings.modes.was_set_aside);
         let mut controller = Self {
@@ -203,6 +218,8 @@ impl Controller {
             addresses: Addresses::new(settings.members.list()),
             members: settings.members,
             validator: PeerValidator::new(settings.constants),
+            initial_durability: settings.durability,
+            rollbacks: RollbackWatch::new(&settings.rollback, is_suspect),
             levels: settings.levels,
             service_versions: settings.service_versions,
             service_version: settings.service_version,
@@ -241,7 +258,7 @@ impl Controller {
             mutants,
         };
         controller.update_history().await_verdicts();
-        controller.election.set_never_bootstraps(settings.modes.never_bootstraps);
+
         controller.catch_up.set_wants_snapshot(settings.wants_snapshot);
         controller.members.number_from(seed);
         controller.update_electorate(now);
@@ -260,6 +277,11 @@ impl Controller {
             Input::CatchUp(input) => self.catch_up.handle(now, input),
             Input::Backlog(limit) => self.intake.set_own(limit),
             Input::Stored { record, durable } => self.on_stored(now, record, durable),
+            Input::Bootstrap => self.election.raise_founding(Founding::Asked),
+            Input::Leaving => {
+                self.rollbacks.leave(now);
+                self.compare_progress(now);
+            }
             Input::Tick => self.tick(now),
             Input::Stopped => {
                 (self.has_stopped, self.outputs) = (true, Outputs::default());
@@ -337,6 +359,10 @@ impl Controller {
         self.election.handle(now, election::Input::Glance(status));
         self.view.sample(now, self.shared.words(), &self.election);
         self.follow_level();
+        let constants = self.validator.constants();
+        self.validator.set_constants(
+            constants.with_default_durability(self.initial_durability, self.levels.in_force()),
+        );
     }
 
     fn follow_level(&mut self) {
@@ -358,6 +384,12 @@ impl Controller {
             }
             CoreToControl::Fenced { leadership, .. } => {
                 self.catch_up.handle(now, CatchUpInput::Fenced(leadership));
+            }
+            // The nodes' files need no longer agree on it.
+            CoreToControl::Control { control: GroupControl::Durability, now, .. }
+                if now.is_chosen() =>
+            {
+                self.validator.set_constants(self.validator.constants().durability_by_log());
             }
             CoreToControl::ServiceVersion { to, .. } => self.service_version = to,
             CoreToControl::LimitRaised { id, to, .. } => self.limits.raised(id, to),
@@ -399,6 +431,7 @@ impl Controller {
         }
         self.tick_forced_recovery(now);
         self.limit_intake(now);
+        self.compare_progress(now);
         if let Some(report) = self.limits.take_report(now) {
             // Every member gets the report, so that a new leader has it already.
             self.broadcast(&Datagram::Room(self.own, report));
@@ -437,6 +470,15 @@ impl Controller {
                 self.outputs.push(Output::ToCore(ControlToCore::KeepLead));
                 self.election.ends_group(false);
             }
+        }
+    }
+
+    fn compare_progress(&mut self, now: Nanos) {
+        let own = own_progress(&self.election, &self.levels, self.shared.words());
+        let others =
+            self.members.list().members().map(ListedMember::node).filter(|node| *node != self.own);
+        for (node, report) in self.rollbacks.tick(now, own, others, &mut self.outputs) {
+            self.send(node, &Datagram::Mark(self.own, report));
         }
     }
 
@@ -495,20 +537,11 @@ impl Controller {
         }
     }
 
-    fn few_voters(&self) -> Option<(usize, usize)> {
-        let list = self.members.list();
-        // This runs in every cycle, and a list is too large to copy without need.
-        if list.members().all(|member| member.solo == 0) {
-            return self.members.few_voters_of(list);
-        }
-        self.members.few_voters_of(&former_voters::restored(list))
-    }
-
     fn tick_members(&mut self, now: Nanos) {
         let leads = self.election.leads();
         if leads
             && now >= self.few_voters_report_at
-            && let Some((voters, configured)) = self.few_voters()
+            && let Some((voters, configured)) = few_voters(&self.members)
         {
             self.few_voters_report_at = now.plus(FEW_VOTERS_NS);
             self.outputs.report(Report::FewVoters { voters, configured });
@@ -536,7 +569,11 @@ impl Controller {
             Record::HardState(_) if durable => {
                 self.election.handle(now, election::Input::Persisted);
             }
-            Record::HardState(_) => self.request_stop(Stop::Halt),
+            Record::SetBack(_) if durable => {
+                self.request_stop(Stop::Restart(Restart::NewGeneration))
+            }
+            Record::HardState(_) | Record::SetBack(_) => self.request_stop(Stop::Halt),
+            Record::PeerNotes => self.rollbacks.stored(now, durable),
             // The others are stored again later, or their action is dropped.
             _ if !durable => {}
             Record::FeatureLevel(level) => self.levels.marker_stored(level),
@@ -679,6 +716,11 @@ impl Controller {
     }
 
     #[must_use]
+    pub const fn rollbacks(&self) -> &RollbackWatch {
+        &self.rollbacks
+    }
+
+    #[must_use]
     pub const fn skips(&self) -> &Skips {
         &self.skips
     }
@@ -774,6 +816,26 @@ impl Controller {
     #[must_use]
     pub const fn order(&self) -> Option<&Order> {
         self.order.as_ref()
+    }
+}
+
+fn few_voters(members: &Changes) -> Option<(usize, usize)> {
+    let list = members.list();
+    // This runs in every cycle, and a list is too large to copy without need.
+    if list.members().all(|member| member.solo == 0) {
+        return members.few_voters_of(list);
+    }
+    members.few_voters_of(&former_voters::restored(list))
+}
+
+fn own_progress(election: &Election, levels: &FeatureLevels, words: &SharedWords) -> Own {
+    // A truncation lowers the durable position, but not below the commit position that is read before it.
+    let commit = position(&words.commit);
+    Own {
+        is_enabled: Capability::RollbackWatch.is_enabled_at(levels.in_use()),
+        is_clean: election.standing() == VoterStatus::Clean,
+        generation: election.promised().generation,
+        position: commit.min(position(&words.durable)),
     }
 }
 

@@ -6,6 +6,7 @@
 //!    unlisted node may only poll, request a vote, announce that it leads, or speak for another history.
 //! 2. The sender's release supports the feature level that the log uses.
 //! 3. The sender reports no more skipped entries than this node knows.
+//! 4. For votes and vote requests, the sender has found that this node's volume was not set back.
 //!
 //! A message that passes the first check can already show that this node must leave its history.
 
@@ -14,7 +15,7 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use super::Controller;
 use crate::datagram::{Datagram, Release, Sender};
-use crate::election::{CoreStatus, Input};
+use crate::election::{CoreStatus, Founding, Input};
 use crate::forced_recovery::online::{Notice, Order, Reaction};
 use crate::forced_recovery::overwrite::Situation;
 use crate::forced_recovery::precedence::Activity;
@@ -102,6 +103,9 @@ impl Controller {
     pub fn receive(&mut self, now: Nanos, from: SocketAddr, datagram: &Datagram) -> Admission {
         self.now = now;
         let is_listed = self.addresses.listed(datagram.sender()) == Some(from);
+        if self.has_stopped && !matches!(datagram, Datagram::Mark(..)) {
+            return Admission::Consumed;
+        }
         match *datagram {
             Datagram::Election(envelope, sender) => {
                 return self.admit(now, from, envelope, &sender);
@@ -127,6 +131,17 @@ impl Controller {
             }
             Datagram::History(node, ref statement) => {
                 self.update_history().on_statement((node, from), is_listed, statement);
+            }
+            Datagram::Mark(node, ref report) => {
+                let own = super::own_progress(&self.election, &self.levels, self.shared.words());
+                let answer = if is_listed {
+                    self.rollbacks.receive(now, node, report, own, &mut self.outputs)
+                } else {
+                    self.rollbacks.answer_stranger(report)
+                };
+                if let Some(answer) = answer {
+                    self.outputs.push(Output::Send(from, Datagram::Mark(self.own, answer)));
+                }
             }
             Datagram::Discard(..)
             | Datagram::IntakeLimit(..)
@@ -224,9 +239,12 @@ impl Controller {
         if sender.skipped > 0 {
             // A cluster exists, then, and a node without state must not create a second one. That
             // holds whether the skipped entries arrive before this message or after it.
-            self.election.set_never_bootstraps(true);
+            self.election.raise_founding(Founding::Forbidden);
         }
-        if !self.skips.admit(now, node, sender.skipped) {
+        let is_unlisted = self.addresses.listed(node).is_none();
+        if !self.skips.admit(now, node, sender.skipped)
+            || !(is_unlisted || self.rollbacks.admits(node, &envelope.message))
+        {
             return Admission::Consumed;
         }
         if let Some(release) = sender.release.filter(|_| is_own_generation) {
@@ -325,6 +343,9 @@ impl Controller {
     }
 
     fn on_notice(&mut self, now: Nanos, envelope: &Envelope, notice: Notice) {
+        if notice.founds {
+            self.election.raise_founding(Founding::AskedByPeer);
+        }
         if self.overwrite.record_eligibility(envelope.from, notice) {
             self.update_electorate(now);
         }
@@ -393,6 +414,7 @@ impl Controller {
                 diverged: self.histories().has_diverged()
                     || matches!(history.superseded(), Some(Superseded::Restored { .. })),
                 idle: self.histories().activity() < Activity::Serving,
+                founds: self.election.founding() == Founding::Asked,
                 ..self.overwrite.notice(self.members.list(), to)
             }),
         };

@@ -64,11 +64,6 @@ impl Controller {
         Ok(())
     }
 
-    /// An operator has changed the durability in the log, so the nodes' files need not agree on it.
-    pub fn ignore_configured_durability(&mut self) {
-        self.validator.set_constants(self.validator.constants().durability_by_log());
-    }
-
     /// A process that never leads, but would have to after this change.
     #[must_use]
     pub fn follower_needed_as_leader(&self, request: &MembershipChange) -> Option<NodeId> {

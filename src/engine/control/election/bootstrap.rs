@@ -5,28 +5,46 @@
 //! * A history begins only from empty logs, or from a log that an operator has put on a disk.
 //! * A stateless node stores that it follows a leader before it takes an entry. From then on it
 //!   neither votes nor campaigns until it is readmitted, because its log may be a part of the real one.
-//! * With `node.bootstrap` off, a node takes no part in a bootstrap from empty logs.
+//! * A node campaigns with an empty log only if an operator has permitted a bootstrap, on this node or on
+//!   a peer that says so in its pre-vote response.
 
 use super::{Election, Mutant};
 use crate::message::{Message, PreVoteReply, VoterStatus};
 use quorate_base::link::Recency;
 use quorate_base::types::Leadership;
 
-/// Whether a stateless node may help to elect a candidate with this log, which may be itself. A
-/// restored log always gets the votes of empty nodes.
-#[doc(hidden)]
-#[must_use]
-pub fn may_bootstrap(never_bootstraps: bool, log: Recency) -> bool {
-    !never_bootstraps || log != Recency::default()
+/// Whether a node may create a cluster from empty logs. It only moves to later variants.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub enum Founding {
+    /// It votes for such a cluster, but does not campaign for one.
+    #[default]
+    NotAsked,
+    /// A peer has an operator's permission.
+    AskedByPeer,
+    /// It has that permission itself.
+    Asked,
+    /// It has evidence that the cluster exists, and does not vote for another either.
+    Forbidden,
+}
+
+impl Founding {
+    /// Whether a stateless node may campaign with this log. Restoring a log is a request for a cluster.
+    #[must_use]
+    pub fn may_campaign(self, log: Recency) -> bool {
+        matches!(self, Self::AskedByPeer | Self::Asked) || log != Recency::default()
+    }
 }
 
 impl Election {
-    pub(crate) const fn set_never_bootstraps(&mut self, never_bootstraps: bool) {
-        self.never_bootstraps = never_bootstraps;
+    pub(crate) fn raise_founding(&mut self, founding: Founding) {
+        self.settings.founding = self.settings.founding.max(founding);
     }
 
-    pub(super) fn refuses_bootstrap_from(&self, log: Recency) -> bool {
-        !self.is_founded() && !may_bootstrap(self.never_bootstraps, log)
+    /// What this node may do about a cluster from empty logs.
+    #[must_use]
+    pub fn founding(&self) -> Founding {
+        let knows_cluster = !self.is_empty() || self.seen_leader || self.is_copying();
+        if knows_cluster { Founding::Forbidden } else { self.settings.founding }
     }
 
     /// Whether this node is stateless, and has followed a leader.

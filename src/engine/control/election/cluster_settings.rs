@@ -54,7 +54,10 @@ impl Election {
     /// The core reports a changed setting.
     pub(super) fn on_control(&mut self, control: GroupControl, before: u64, now: InForce) {
         self.settings.take(control, now.value);
-        self.event(Event::Updated { control, before, now });
+        // The policy with which the log begins is no change, even if this node has another default.
+        if control != GroupControl::Durability || now.is_chosen() {
+            self.event(Event::Updated { control, before, now });
+        }
         if let (GroupControl::Durability, Some(level)) = (control, self.durability_level()) {
             self.may_ack(level);
         }

@@ -44,6 +44,8 @@ pub struct ElectionSettings {
     pub standing: VoterStatus,
     /// This node won the bootstrap election in `promised`.
     pub won_founding: bool,
+    /// Whether the node may create a cluster from empty logs.
+    pub founding: super::Founding,
     /// This node has changed generation and is not admitted yet, so its member list may not name the real voters.
     pub left: bool,
     /// The durable node state allows acknowledgements from memory.

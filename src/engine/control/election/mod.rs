@@ -67,7 +67,7 @@ pub(crate) mod tests;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::collections::VecDeque;
 
-pub use self::bootstrap::may_bootstrap;
+pub use self::bootstrap::Founding;
 pub(crate) use self::cluster_settings::NotLeading;
 pub use self::leader::TransferRefusal;
 pub use self::members::{ElectionSettings, Member};
@@ -249,8 +249,7 @@ pub struct Election {
     bootstrapped_in: Option<Leadership>,
     /// The latest leadership that this process has won.
     last_led: Option<Leadership>,
-    /// `node.bootstrap` is off.
-    never_bootstraps: bool,
+
     /// Votes that this process granted before it joined a cluster. A bootstrap winner may report late.
     given: Vec<(Leadership, NodeId)>,
     /// The target of the leadership transfer in progress.
@@ -323,7 +322,7 @@ impl Election {
             log_sync_not_before: Nanos(0),
             bootstrapped_in: won.then_some(settings.promised),
             last_led: None,
-            never_bootstraps: false,
+
             given: Vec::new(),
             transfer_target: None,
             ending: false,

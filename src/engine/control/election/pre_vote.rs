@@ -342,7 +342,8 @@ impl Election {
         // know that the cluster has continued.
         let (collect_ns, election_ns) = (self.collect_ns(), self.election_ns());
         let asks_all = self.voter_status == VoterStatus::Stateless || self.waits_for_observers();
-        let refuses_bootstrap = self.refuses_bootstrap_from(own.recency);
+        let refuses_bootstrap =
+            !self.is_founded() && !self.settings.founding.may_campaign(own.recency);
         // After `sync_log_from`, the pre-vote only makes a returning leader announce itself.
         let stands_by = self.has_sites && !self.is_electable();
         let Phase::PreCandidate(PreCandidate { responses, .. }) = &self.phase else { return };
@@ -392,7 +393,10 @@ impl Election {
             Advice::SyncLog { .. } if mutants.has(Mutant::NoLeaderSync) => 0,
             Advice::SyncLog { from, recency } => return self.start_log_sync(now, from, recency),
             Advice::Campaign { .. } if refuses_bootstrap => {
-                return self.report_cannot_campaign(true);
+                if !core::mem::replace(&mut self.may_not_lead_reported, true) {
+                    self.event(Event::AwaitsBootstrap);
+                }
+                return;
             }
             Advice::Campaign { place } => place,
         };
@@ -416,7 +420,7 @@ impl Election {
         self.is_empty() && self.highest_heard.max(self.current_term.generation).counter > 1
     }
 
-    fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         !self.is_founded() && self.core_status.recency == Recency::default()
     }
 

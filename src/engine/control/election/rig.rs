@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)] // only tests use this
 #![cfg_attr(not(test), allow(dead_code))]
 
+use super::Founding;
 use crate::election::{CoreStatus, Election, ElectionSettings, Input, Member, Mutants, Output};
 use crate::event::Event;
 use crate::message::{Envelope, Message, VoterStatus};
@@ -72,6 +73,7 @@ pub(crate) fn settings(node: u16, priorities: &[u8]) -> ElectionSettings {
         vote: None,
         standing: VoterStatus::Stateless,
         won_founding: false,
+        founding: Founding::Asked,
         left: false,
         may_ack_memory: false,
         incarnation: Incarnation(u32::from(node) + 100),

@@ -223,7 +223,10 @@ impl Election {
         if self.is_busy() || self.phase == Phase::SyncingLog {
             return; // the candidate resends its request
         }
-        if self.refuses_bootstrap_from(recency) {
+        if !self.is_founded()
+            && self.settings.founding == super::Founding::Forbidden
+            && recency == Recency::default()
+        {
             return self.answer(candidate, false, instance);
         }
         match self.vote_request(now, candidate, leadership, transfer).screen() {

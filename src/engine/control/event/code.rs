@@ -160,7 +160,7 @@ catalogue! {
         "A received frame failed its checksum and is requested again."
         "If it recurs, check the network cards and memory of both hosts.",
     1112 NODE_RECOVERING Warning
-        "This node may have lost acknowledged entries: it has no state while others do, or lost power at durability `memory`. It waits for a leader to readmit it."
+        "This node may have lost acknowledged entries: it has no state, or lost power at durability `memory`. It waits for a leader to readmit it."
         "If there is no leader, run `quorate status`, which names the next command.",
     1113 GROUP_BOOTSTRAPPED Info "The cluster was bootstrapped." "",
     1114 CLOCK_JUMPED Warning "The wall clock jumped." "Check the host's time synchronization.",
@@ -352,7 +352,7 @@ catalogue! {
         "The addresses set by `quorate readdress` are in use, or have been committed."
         "",
     1230 DATA_ROLLED_BACK Error
-        "At start: the newest segment is missing or incomplete, or the data directory is a copy. The node may have lost acknowledged entries and is provisional."
+        "The newest segment is missing or incomplete, the data directory is a copy, or a member has found that its volume was set back. The node may have lost acknowledged entries and is provisional."
         "Check that Q-1117 follows, and check the disk unless you have moved the directory. Without a leader, start all voters.",
     1231 SYNCED_ENTRIES_LOST Error
         "At start: this node is the only voter, and lacks entries that it had synced. It changes nothing and exits with code 3."
@@ -438,6 +438,12 @@ catalogue! {
     1326 OUTPUT_STALLED Warning
         "The output files are written too slowly, so the node has delayed applying entries for at least a second. Reported at most once a minute."
         "Check the disk. If this node is the leader, transfer leadership.",
+    1327 MESSAGES_KEPT Warning
+        "A reader with a grant for all streams is behind the output retention. The node keeps its messages while the disk has room."
+        "Start that reader. If it will not return, revoke its credential.",
+    1328 MESSAGES_RELEASED Warning
+        "The node has deleted messages that such a reader lacks, because the disk is short of space or `output.reader_bytes` is reached."
+        "Start that reader while another node still has them. Enlarge the disk.",
     1330 SUBSCRIBER_REFUSED Warning
         "The node refused or disconnected subscribers. Reported at most once a minute."
         "Correct the cause that the text names.",

@@ -63,8 +63,10 @@ describe! { Event:
     Self::QuorumRegained => QUORUM_REACHED {} "this leader has a quorum";
     Self::MayNotLead { stateless } => NODE_RECOVERING { stateless: stateless }
         "this node {}; if there is no leader, start all voters to elect one",
-        if *stateless { "has no stored state, but other nodes do, or its own was set aside, or node.bootstrap is false" }
+        if *stateless { "has no stored state, but other nodes do, or its own was set aside" }
         else { "may have lost acknowledged entries" };
+    Self::AwaitsBootstrap => NODE_RECOVERING { stateless: true }
+        "no voter has any data. Check that the data disks are mounted. Only for a new cluster, run `quorate bootstrap`";
     Self::VoterKeptData { node } => NODE_RECOVERING { stateless: true, peer: node }
         "node {node} has kept its data, and this node is empty or restored, so no leader can be \
          elected. That node may have the only copy of the data; `quorate status` names the next command";

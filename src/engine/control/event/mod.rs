@@ -129,6 +129,8 @@ pub enum Event {
         /// True if it has no stored state at all.
         stateless: bool,
     },
+    /// No voter has data, and nobody has asked for a new cluster.
+    AwaitsBootstrap,
     /// Q-1112: no leader can be elected, because this node has no stored state and too few voters have.
     VoterKeptData {
         /// A voter or observer that has stored state.

@@ -159,6 +159,8 @@ pub(crate) struct Notice {
     pub(crate) diverged: bool,
     /// The sender's history has taken no command since it started. Only announcements carry this.
     pub(crate) idle: bool,
+    /// An operator has asked the sender for a new cluster. Only pre-vote responses carry this.
+    pub(crate) founds: bool,
 }
 
 impl Notice {
@@ -169,6 +171,8 @@ impl Notice {
     const DIVERGED: u16 = 256;
     // So does a pre-vote response with this one.
     const IDLE: u16 = 8;
+    // A pre-vote response has no use for `DIVERGED`.
+    const FOUNDS: u16 = 256;
 
     const fn fits(message: &Message) -> bool {
         matches!(message, Message::Announce(_) | Message::Opinion(_) | Message::Lead { .. })
@@ -179,6 +183,7 @@ impl Notice {
         if Self::fits(message) {
             let announces = matches!(message, Message::Announce(_));
             let flags = (u16::from(self.diverged && announces) * Self::DIVERGED)
+                | (u16::from(self.founds && matches!(message, Message::Opinion(_))) * Self::FOUNDS)
                 | (u16::from(self.idle && announces) * Self::IDLE)
                 | (u16::from(self.overwrites) * Self::OVERWRITES)
                 | (u16::from(self.never_leads) * Self::NEVER_LEADS);
@@ -191,6 +196,7 @@ impl Notice {
         let flags = ControlDatagram::ref_from_bytes(bytes).ok()?.flags.get();
         Self::fits(message).then_some(Self {
             never_leads: flags & Self::NEVER_LEADS != 0,
+            founds: flags & Self::FOUNDS != 0 && matches!(message, Message::Opinion(_)),
             overwrites: flags & Self::OVERWRITES != 0,
             idle: flags & Self::IDLE != 0 && matches!(message, Message::Announce(_)),
             diverged: flags & Self::DIVERGED != 0 && matches!(message, Message::Announce(_)),

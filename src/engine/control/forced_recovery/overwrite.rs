@@ -30,8 +30,7 @@ const SETTLE_NS_MIN: u64 = 5 * Nanos::SECOND;
 pub struct Modes {
     /// `DELTACONTROL_ALWAYS_SLAVE`.
     pub always_follower: bool,
-    /// `node.bootstrap` is off.
-    pub never_bootstraps: bool,
+
     /// The start-up overwrite may still act.
     pub armed: bool,
     /// The driver restarts the node, and carries out orders.
@@ -123,7 +122,13 @@ impl Overwrite {
         let marked = list.find(to).is_some_and(|to| to.solo & ListedMember::OVERWRITTEN != 0);
         let overwrites = marked
             || (self.mutants.has(Mutant::OverwriteUnmarked) && is_only_voter(list, self.own));
-        Notice { never_leads: self.never_leads(self.own), overwrites, diverged: false, idle: false }
+        Notice {
+            never_leads: self.never_leads(self.own),
+            overwrites,
+            diverged: false,
+            founds: false,
+            idle: false,
+        }
     }
 
     /// Records whether another member may lead. Returns whether the electorate has changed.

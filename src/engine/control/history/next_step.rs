@@ -165,8 +165,8 @@ impl fmt::Display for NextStep {
                 write!(f, "start {}. Only if that is impossible, {recover}", listed(nodes))
             }
             Advice::Incomplete(Incomplete { best: (Position(0), _), .. }) => f.write_str(
-                "`quorate recover --from DIR` on a stopped node, with an old data directory or a \
-                 backup. Only for a new cluster, start every voter with node.bootstrap = true",
+                "mount the data disks, or `quorate recover --from DIR` on a stopped node, with an old \
+                 data directory or a backup. Only for a new cluster, `quorate bootstrap`",
             ),
             Advice::Incomplete(Incomplete { best: (_, node), stateless, .. })
                 if stateless.contains(node) && matches!(recover, Recover::On(_)) =>

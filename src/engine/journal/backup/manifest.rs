@@ -11,7 +11,8 @@ use crate::storage::{Disk, DurableFile, parse_segment_name};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::levels::{
-    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER, LEVEL_10_MARKER,
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+    LEVEL_10_MARKER, LEVEL_11_MARKER,
 };
 use quorate_base::types::{
     Chain, Generation, GroupId, NodeId, Position, Sequence, Term, Timestamp,
@@ -22,7 +23,7 @@ pub const MANIFEST_NAME: &str = "backup.manifest";
 /// The newest version of the format. Version 2 adds output files, version 3 the files that
 /// describe the service, and versions 4 to 9 the markers of feature levels 5 to 10. A backup gets
 /// the lowest version that covers its files.
-pub const MANIFEST_VERSION: u32 = 9;
+pub const MANIFEST_VERSION: u32 = 10;
 /// What the first line begins with.
 const FIRST_LINE_PREFIX: &str = "quorate backup ";
 /// What the last line begins with.
@@ -255,6 +256,8 @@ fn first_version_with(name: &str) -> Option<u32> {
         Some(8)
     } else if name == LEVEL_10_MARKER {
         Some(9)
+    } else if name == LEVEL_11_MARKER {
+        Some(10)
     } else {
         super::SIDE_FILES.contains(&name).then_some(3)
     }

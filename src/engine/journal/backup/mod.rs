@@ -49,7 +49,8 @@ use super::storage::DurableFile;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::frame::levels::{
-    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER, LEVEL_10_MARKER,
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+    LEVEL_10_MARKER, LEVEL_11_MARKER,
 };
 use quorate_base::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
@@ -70,6 +71,7 @@ pub const SIDE_FILES: &[&str] = &[
     LEVEL_8_MARKER,
     LEVEL_9_MARKER,
     LEVEL_10_MARKER,
+    LEVEL_11_MARKER,
 ];
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;

@@ -464,11 +464,12 @@ fn changed_or_truncated_manifest_is_rejected() {
         text[at] ^= 1;
         assert!(Manifest::decode(&text).is_err(), "byte {at}");
     }
-    for found in ["0", "10", "11"] {
+    for found in ["0", "11", "12"] {
         let other = String::from_utf8(text.clone()).unwrap();
         let other = other.replacen("quorate backup 1", &format!("quorate backup {found}"), 1);
         let said = Manifest::decode(other.as_bytes()).unwrap_err().to_string();
-        let expected = format!("backup.manifest: backup format {found}, this program reads 1 to 9");
+        let expected =
+            format!("backup.manifest: backup format {found}, this program reads 1 to 10");
         assert_eq!(said, expected);
     }
     let said = Manifest::decode(b"something else\n").unwrap_err();

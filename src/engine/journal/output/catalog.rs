@@ -160,6 +160,8 @@ pub(super) struct Catalog {
     /// The entry of the newest messages, or a later one. Unknown below feature level 4.
     pub(super) stamp: Stamp,
     pub(super) maintenance_fails: bool,
+    /// The readers have no use for this many of the oldest messages.
+    pub(super) unwanted: u64,
 }
 
 impl Catalog {

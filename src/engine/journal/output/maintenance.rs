@@ -182,7 +182,7 @@ impl<D: Disk> OutputMaintainer<D> {
         }
         let mut segments = 0;
         loop {
-            let expired = self.expire(time);
+            let expired = self.expire(time, self.disk.space_left());
             let purged = self.store.lock().holes.purged;
             // On a full disk, deleting must not depend on the record.
             if purged != self.recorded && record_purged(&self.disk, self.recorded, purged).is_ok() {
@@ -199,7 +199,7 @@ impl<D: Disk> OutputMaintainer<D> {
     }
 
     /// The oldest segment, if it is beyond retention. Its messages are then no longer wanted.
-    fn expire(&self, time: Timestamp) -> Option<u64> {
+    fn expire(&self, time: Timestamp, free: io::Result<Option<u64>>) -> Option<u64> {
         let (retention, mut catalog) = (self.store.settings.retention, self.store.lock());
         let bytes: u64 = catalog.all_segments().map(|segment| segment.bytes).sum();
         let oldest = catalog.fills.iter().chain(catalog.segments.front());
@@ -212,6 +212,12 @@ impl<D: Disk> OutputMaintainer<D> {
             return None;
         }
         let (number, end) = (oldest.number, oldest.totals.end);
+        let limits = self.store.settings.for_readers;
+        let needed = limits.free_bytes.max(bytes.saturating_sub(retention.size_bytes) / 3);
+        let has_room = free.is_ok_and(|free| free.is_none_or(|free| free >= needed));
+        if end > catalog.unwanted && bytes <= limits.size_bytes && has_room {
+            return None;
+        }
         catalog.holes.purged = catalog.holes.purged.max(end);
         Some(number)
     }

@@ -20,6 +20,8 @@
 //! * The log that produced the messages of a hole stays until a rebuild from it has been tried.
 //! * A start judges a fill by the log, as it does a segment, so a fill needs no later segment.
 //! * A segment gets its index file only after it and its successor are synced.
+//! * Retention deletes no message that [`OutputReader::keep_from`] asks for, within [`ReaderRetention`]. Until
+//!   the first such call, that is every message.
 //! * Retention deletes only indexed segments, so the stream counters in the newest one survive.
 
 mod audit;
@@ -96,6 +98,15 @@ impl OutputRetention {
     }
 }
 
+/// The limits on messages that retention keeps for readers. The default keeps none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ReaderRetention {
+    /// The total size of the segments.
+    pub size_bytes: u64,
+    /// The disk space that must be left. A third of the size beyond the retention must be left too, for snapshots.
+    pub free_bytes: u64,
+}
+
 /// The sizes and intervals of a store.
 #[derive(Clone, Copy, Debug)]
 pub struct OutputSettings {
@@ -103,6 +114,8 @@ pub struct OutputSettings {
     pub group: GroupId,
     /// When segments are deleted.
     pub retention: OutputRetention,
+    /// What is kept beyond that for readers.
+    pub for_readers: ReaderRetention,
     /// A new segment starts once the current one is this large.
     pub segment_bytes: u64,
     /// Messages are written once this many bytes are waiting...
@@ -136,6 +149,7 @@ impl OutputSettings {
         Self {
             group,
             retention,
+            for_readers: ReaderRetention::default(),
             segment_bytes,
             block_bytes: MIB.min(segment_bytes as usize),
             write_delay_ns: 100 * Nanos::MILLISECOND,

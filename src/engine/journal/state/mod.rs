@@ -4,6 +4,7 @@ pub mod description;
 pub mod divergence;
 pub mod history_notes;
 pub mod node_state;
+pub mod peer_notes;
 pub mod recorded_end;
 pub mod replay_hashes;
 pub mod service_name;

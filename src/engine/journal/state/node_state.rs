@@ -401,6 +401,17 @@ impl NodeState {
         Ok(())
     }
 
+    /// Records that a peer has seen this node further than its disk has come, in the incarnation `seen`.
+    ///
+    /// # Errors
+    /// If this start is not recorded yet.
+    pub fn admit_rollback(&mut self, seen: Incarnation) -> Result<(), Refused> {
+        self.started()?;
+        self.provisional = true;
+        self.incarnation = Incarnation(self.incarnation.max(seen).0.saturating_add(1));
+        Ok(())
+    }
+
     /// Makes the node provisional, with a new incarnation, unless it is provisional already.
     fn forget(&mut self) {
         if !self.provisional {

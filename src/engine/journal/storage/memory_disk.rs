@@ -30,7 +30,7 @@ pub struct MemoryFile {
     _handle: Arc<()>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct World {
     files: BTreeMap<u64, Inode>,
     names: BTreeMap<String, u64>,
@@ -59,7 +59,7 @@ struct NameChange {
     unlink: Option<String>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Inode {
     live: Vec<u8>,
     durable: Vec<u8>,
@@ -96,6 +96,14 @@ impl MemoryDisk {
         world.names.clone_from(&names);
         world.durable_names = names;
         world.restart();
+    }
+
+    /// Another disk with the same content, as a snapshot of a block device has it.
+    #[must_use]
+    pub fn snapshot(&self) -> Self {
+        let mut world = self.lock().clone();
+        world.files.values_mut().for_each(|file| file.handles = Arc::default());
+        Self { world: Arc::new(Mutex::new(world)) }
     }
 
     /// Simulates a process crash: all written data survives, and open files become invalid.

@@ -47,7 +47,7 @@ impl ClusterConfig {
         let controls = in_force(state, settings.durability);
         let placed = Placed::new(state);
         let durability = controls[GroupControl::Durability.index()];
-        let durability = Durability::of_value(durability).unwrap_or(settings.durability);
+        let durability = Durability::of_value(durability).unwrap_or(settings.durability.policy);
         Self {
             controls,
             durability,

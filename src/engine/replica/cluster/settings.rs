@@ -18,7 +18,7 @@ use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::payload::GroupSetting;
-use quorate_base::link::{CoreToControl, Durability};
+use quorate_base::link::{CoreToControl, Durability, InitialDurability};
 use quorate_base::types::Position;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -30,10 +30,10 @@ pub(crate) type Values = [u64; GroupControl::COUNT];
 
 /// The settings in `state`, with defaults for those that no entry has set.
 #[must_use]
-pub fn in_force<S: Service>(state: &State<S>, founded_with: Durability) -> Values {
+pub fn in_force<S: Service>(state: &State<S>, initial: InitialDurability) -> Values {
     GroupControl::ALL.map(|control| match (state.control(control), control) {
         (Some(set), _) => set.value,
-        (None, GroupControl::Durability) => founded_with.value(),
+        (None, GroupControl::Durability) => initial.policy.value(),
         (None, _) => control.unset(),
     })
 }
@@ -47,6 +47,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,
         };
+        let initial = self.settings.durability;
+        if control == GroupControl::Durability
+            && self.pending_value(control) == value
+            && value != initial.policy.value()
+            && initial.changes_at_finalize(self.state.feature_level(), self.state.control(control))
+        {
+            // A repeat of the current value would not record that somebody has chosen it.
+            self.set_control(control, initial.policy.value(), by, now);
+        }
         if !ready || self.pending_value(control) == value {
             return;
         }

@@ -302,7 +302,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             leader: U16::new(self.settings.identity.node.0),
             reserved: U16::new(self.cluster.levels.of_term(first, self.state.feature_level())),
         };
-        let setting = GroupControl::Durability.entry(self.settings.durability.value());
+        let durability = self.settings.durability.at(opening.reserved.get().into());
+        let setting = GroupControl::Durability.entry(durability.value());
         if !self.log.room_for(size_of::<TermStart>() + size_of::<GroupSetting>() + 128) {
             self.out_of_segments();
             return false;

@@ -6,7 +6,6 @@ use serde_json::Value;
 
 use super::admin::exports;
 use super::cluster::recovery::{self, Survivor};
-use super::cluster::settings::ClusterSettings;
 use super::cluster::{limits, member_request, service_version, sites, skip, upgrade};
 use super::permissions::Sender;
 use super::security::identities;
@@ -284,6 +283,7 @@ impl ControlThread {
             Request::ExportGuardKey(location) => self.admin.exports.guard_key(location),
             Request::ExportClientKey => Ok(exports::client_key(self.security.keys.guard.keys())),
             Request::Snapshot => Ok(Response::Queued(self.storage.snapshots.request())),
+            Request::Bootstrap => super::cluster::founding::request(now, controller),
             Request::BackupDone => {
                 self.monitor.probes.vitals.on_disk(|| self.admin.last_backup.record())
             }
@@ -333,7 +333,7 @@ impl ControlThread {
             }
             Request::Set(setting) => {
                 let may_lower = call.condition != Some(Condition::KeepsDurability);
-                ClusterSettings::set(controller, setting, may_lower, by)
+                self.cluster.settings.set(controller, setting, may_lower, by)
             }
             Request::SetExpiredNames(rule) => {
                 Ok(self.security.names.set_expired(rule, by, &self.core))
@@ -471,6 +471,7 @@ impl ControlThread {
             controller: &self.controller,
             locations: &self.locations,
             words: self.shared.words(),
+            settings: &self.cluster.settings,
         }
     }
 

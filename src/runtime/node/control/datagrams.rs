@@ -4,13 +4,15 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
+use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
 use crate::erased::AnyControl;
+use quorate_base::frame::levels::Capability;
 use quorate_base::types::Nanos;
 use quorate_control::controller::Admission;
 use quorate_control::datagram::Datagram;
 use quorate_control::message::ControlDatagram;
-use quorate_control::program_message;
+use quorate_control::program_message::{self, Topic};
 use quorate_monitoring::doctor::NodeState;
 use quorate_sdk::environment::ControlNetwork;
 
@@ -31,14 +33,22 @@ impl ControlThread {
     pub(super) fn send_messages(&mut self, network: &mut AnyControl) {
         self.messages.follow(&self.controller);
         let own = self.controller.members().own();
-        for (to, payload) in self.messages.outgoing() {
+        let is_shared = Capability::SharedReaders.is_enabled_at(self.controller.levels().in_use());
+        let positions =
+            self.subscribers.as_mut().filter(|_| is_shared).map(SubscriberHandler::take_positions);
+        let positions =
+            positions.into_iter().flatten().map(|text| (None, Topic::Readers, text.into_bytes()));
+        let of_program =
+            self.messages.outgoing().map(|(to, payload)| (to, Topic::Program, payload));
+        for (to, topic, payload) in of_program.chain(positions) {
             if to == Some(own) {
                 self.messages.deliver(own, &payload);
             }
             let others =
                 self.cluster.members.addresses.located().members().filter(|it| it.node() != own);
             for member in others.filter(|it| to.is_none_or(|to| to == it.node())) {
-                let mut bytes = program_message::encode(self.group, own, member.node(), &payload);
+                let mut bytes =
+                    program_message::encode(self.group, own, member.node(), topic, &payload);
                 self.security.keys.protect(own, &mut bytes);
                 network.send(member.control.into(), &bytes);
             }
@@ -74,11 +84,14 @@ impl ControlThread {
         let Some(bytes) = self.security.keys.admit(now, bytes, is_elsewhere, is_listed) else {
             return false;
         };
-        if let Some((sender, payload)) =
+        if let Some((sender, topic, payload)) =
             program_message::decode(bytes, self.group, self.controller.members().own())
         {
-            if is_listed(sender) {
-                self.messages.deliver(sender, payload);
+            match (topic, &self.subscribers) {
+                _ if !is_listed(sender) => {}
+                (Topic::Program, _) => self.messages.deliver(sender, payload),
+                (Topic::Readers, Some(subscribers)) => subscribers.receive_positions(payload),
+                (Topic::Readers, None) => {}
             }
             return is_listed(sender);
         }

@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
+use super::cluster::founding;
 use super::cluster::{limits, membership, service_version, upgrade};
 use super::ended::Ended;
 use super::sources::Sources;
@@ -37,6 +38,7 @@ use quorate_base::link::{ControlToCore, CoreToControl, ThreadOf};
 use quorate_base::types::{Commit, Nanos, Timestamp};
 use quorate_control::controller::Input;
 use quorate_control::election::CoreStatus;
+use quorate_control::output::Record;
 use quorate_control::output::Stop;
 use quorate_io::clock::SystemClock;
 use quorate_io::process::cpu::Refused;
@@ -74,6 +76,12 @@ impl ControlThread {
         self.departure.event_gate.set_leads(false);
         self.controller.handle(now, Input::Stopped);
         self.carry_out(&mut sources.network);
+        if ended == Ended::Orderly {
+            self.take_leave(&mut sources.network);
+        }
+        if matches!(ended, Ended::Orderly | Ended::Renewed | Ended::Alone) {
+            self.storage.peer_notes.finish(self.controller.rollbacks().last_notes());
+        }
         self.cluster.overwrite.hand_over(&self.controller);
         let restarts = matches!(ended, Ended::Renewed | Ended::Alone)
             || (self.departure.restarts() && !self.stop.load(Ordering::Acquire));
@@ -196,6 +204,7 @@ impl ControlThread {
 
     fn do_background_work(&mut self, now: Nanos) {
         self.report_lasting_problems(now);
+        founding::withdraw_used(&mut self.permit, &self.controller, &mut self.events);
         let election = self.controller.election();
         let has_leader = election.leader_of(election.promised()).is_some();
         if let Some(directory) = self.storage.restored.take_if(|_| has_leader)
@@ -270,8 +279,30 @@ impl ControlThread {
         }
         self.storage.report_failures(&mut self.events);
         self.events.report_dropped();
+        self.poll_peer_notes(now);
         self.storage.report_maintenance(now, &mut self.events);
         self.catch_up.repairs.truncations.report(&mut self.events);
+    }
+
+    fn poll_peer_notes(&mut self, now: Nanos) {
+        if let Some(durable) = self.storage.peer_notes.poll() {
+            self.controller.handle(now, Input::Stored { record: Record::PeerNotes, durable });
+        }
+    }
+
+    /// Lets the other members record that this node has stopped. The rollback watch limits the wait.
+    fn take_leave(&mut self, network: &mut AnyControl) {
+        loop {
+            let now = SystemClock.now();
+            self.receive_datagrams(network, now);
+            self.poll_peer_notes(now);
+            self.controller.handle(now, Input::Leaving);
+            self.carry_out(network);
+            if self.controller.rollbacks().may_leave(now) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
     }
 
     /// The time until the next deadline of any state machine.
@@ -332,9 +363,6 @@ impl ControlThread {
         }
         if !self.core.channels.from_locations.is_empty() {
             self.locations.take_locations(now, &self.core.channels, &mut self.events);
-        }
-        if self.cluster.settings.has_changed_durability() {
-            self.controller.ignore_configured_durability();
         }
     }
 

@@ -48,6 +48,9 @@ impl ControlThread {
                     self.catch_up.snapshot(TransferCommand::Resume(number));
                 }
                 Output::DiscardSnapshot => self.catch_up.snapshot(TransferCommand::Discard),
+                Output::Store(Record::PeerNotes) => {
+                    self.storage.peer_notes.start(self.controller.rollbacks().notes())
+                }
                 Output::Store(record) => {
                     let durable =
                         Arc::clone(&self.monitor.probes.vitals).on_disk(|| self.store(record));
@@ -77,6 +80,11 @@ impl ControlThread {
                 let stored = self.storage.disk.store.update(|stored| stored.keep(&state, durable));
                 stored.map_err(|error| self.events.write_failed(&error, "the node state")).is_ok()
             }
+            Record::SetBack(seen) => {
+                let stored = self.storage.disk.store.update(|stored| stored.admit_rollback(seen));
+                stored.map_err(|error| self.events.write_failed(&error, "the node state")).is_ok()
+            }
+            Record::PeerNotes => unreachable!("another thread stores them"),
             Record::FeatureLevel(level) => {
                 self.cluster.levels.store_marker(level, &mut self.events)
             }
@@ -109,6 +117,9 @@ impl ControlThread {
             Report::Event(event) => self.report_event(&event),
             // The election reports what follows from it.
             Report::LogSynced => {}
+Report::SetBack { by } => events.data_rolled_back(&format_args!(
+"node {by} has seen this node further than its disk has come, so its volume was set back. It may have lost \
+                 acknowledged entries, and restarts as provisional")),
             Report::ClusterStopFailed { absent } => {
                 self.cluster.group_stop.report_failure(&absent, events);
             }

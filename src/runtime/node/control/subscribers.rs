@@ -5,11 +5,14 @@ use core::net::SocketAddr;
 use super::security::keys::KeyHandler;
 use crate::node::answer::answer;
 use crate::subscription::access::KeyPasswords;
+use crate::subscription::margins::{Lag, LateReader};
 use crate::subscription::state::SharedState;
 use quorate_admin::status::{Mold, Subscribers};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
+use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{Nanos, NodeId};
+use quorate_control::program_message::MESSAGE_BYTES_MAX;
 use quorate_sdk::client::output_port::key_password;
 use quorate_sdk::config::Settings;
 use quorate_sdk::config::inherit::output_addresses;
@@ -20,6 +23,8 @@ use quorate_transport::auth::keys::Key;
 const UPDATE_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The shortest time between two events of one code.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
+/// The most positions of readers that a node sends in one round of measurements.
+const LINES_SENT_MAX: usize = 128;
 
 pub(crate) struct SubscriberHandler {
     state: SharedState,
@@ -31,6 +36,8 @@ pub(crate) struct SubscriberHandler {
     stale: Option<Stale>,
     /// For refusals and for MoldUDP64 failures: the count at the last event, and when the next may follow.
     reported: [(u64, Nanos); 2],
+    /// Counts the positions that were sent, so that each gets its turn.
+    lines_sent: usize,
 }
 
 impl SubscriberHandler {
@@ -43,6 +50,7 @@ impl SubscriberHandler {
             update_at: Nanos(0),
             stale: None,
             reported: Default::default(),
+            lines_sent: 0,
         }
     }
 
@@ -70,6 +78,13 @@ impl SubscriberHandler {
             (state.keys, state.tls, state.verdict) = (passwords, tls, verdict);
             (state.counters.clone(), state.host_problem.take())
         };
+        let late = core::mem::take(&mut self.state.lock().late_readers);
+        for LateReader { identity, stream, next, lag } in late {
+            match lag {
+                Lag::Kept => events.messages_kept(identity.as_str(), stream.as_str(), next),
+                Lag::Lost => events.messages_released(identity.as_str(), stream.as_str(), next),
+            }
+        }
         if let Some(text) = problem {
             events.host_refused(text);
         }
@@ -86,6 +101,31 @@ impl SubscriberHandler {
         }
         if is_due(1, counters.mold_failures) {
             events.mold_failed(counters.mold_failures, &counters.last_mold_failure);
+        }
+    }
+
+    /// The payloads that tell the other members this node's newest positions of readers.
+    pub(crate) fn take_positions(&mut self) -> Vec<String> {
+        let lines = core::mem::take(&mut self.state.lock().positions_out);
+        let first = self.lines_sent.checked_rem(lines.len()).unwrap_or(0);
+        let mut payloads: Vec<String> = Vec::new();
+        for line in lines[first..].iter().chain(&lines[..first]).take(LINES_SENT_MAX) {
+            self.lines_sent += 1;
+            match payloads.last_mut().filter(|last| last.len() + line.len() <= MESSAGE_BYTES_MAX) {
+                Some(last) => last.push_str(line),
+                None => payloads.push(line.clone()),
+            }
+        }
+        payloads
+    }
+
+    /// Passes such a payload from another member to the server.
+    pub(crate) fn receive_positions(&self, payload: &[u8]) {
+        let mut state = self.state.lock();
+        if state.positions_in.len() < NODES_MAX * LINES_SENT_MAX {
+            state
+                .positions_in
+                .extend(String::from_utf8_lossy(payload).split_inclusive('\n').map(str::to_owned));
         }
     }
 

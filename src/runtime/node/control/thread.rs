@@ -22,6 +22,7 @@ use quorate_base::types::GroupId;
 use quorate_control::controller::Controller;
 use quorate_edge::leader::LocationHandler;
 use quorate_io::wake::Waker;
+use quorate_sdk::config::permit::Permit;
 
 /// Everything that the control thread owns.
 pub(crate) struct ControlThread {
@@ -30,6 +31,8 @@ pub(crate) struct ControlThread {
     pub(crate) admin: Admin,
     pub(crate) cluster: Cluster,
     pub(crate) departure: Departure,
+    /// The permit of `quorate init`, until the cluster exists.
+    pub(crate) permit: Option<Permit>,
     pub(crate) monitor: Monitor,
     pub(crate) security: Security,
     pub(crate) storage: NodeStorage,

@@ -85,7 +85,7 @@ fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
 fn with_memory<M: SegmentMemory + 'static>(
     log: RecoveredLog<AnyDisk, AnyHotTier>,
 ) -> RecoveredLog<AnyDisk, AnyHotTier<M>> {
-    let RecoveredLog { disk, hot, store, recovered: erased, markers, notes } = log;
+    let RecoveredLog { disk, hot, store, recovered: erased, markers, notes, peers } = log;
     let segments = erased.segments.into_iter();
     let segments = segments.map(|(base, memory, view)| (base, memory.downcast(), view)).collect();
     let Recovered {
@@ -103,5 +103,5 @@ fn with_memory<M: SegmentMemory + 'static>(
         stateless,
         report,
     };
-    RecoveredLog { disk, hot: hot.with_memory(), store, recovered, markers, notes }
+    RecoveredLog { disk, hot: hot.with_memory(), store, recovered, markers, notes, peers }
 }

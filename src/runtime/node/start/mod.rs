@@ -57,6 +57,9 @@ impl Node {
         if has_diverged(settings) {
             return Err(NodeError::StateDiverged { directory: settings.node.data_dir.clone() });
         }
+        if !environment.has_custom_disk() {
+            settings.check_disk().map_err(|error| NodeError::NoDisk(error.to_string()))?;
+        }
         // The first reading may fork, which would cause page faults once the node has its memory.
         let _ = ClockSync::read();
         let placement = Placement::enter(&settings.threads);

@@ -3,6 +3,7 @@
 use crate::node::answer::answer;
 use crate::node::catch_up::transport::TransferSettings;
 use crate::node::control::cluster::address_book::configured;
+use crate::node::maintenance::retention::release_below_bytes;
 use quorate_admin::status::Identity;
 use quorate_assembly::settings::{NodeMember, NodeSettings, Seeds};
 use quorate_base::frame::controls::GroupControl;
@@ -16,7 +17,7 @@ use quorate_control::repair::Repairs;
 use quorate_io::clock::{SystemClock, wall_time};
 use quorate_io::random::random_u64;
 use quorate_journal::Disk;
-use quorate_journal::output::OutputSettings;
+use quorate_journal::output::{OutputSettings, ReaderRetention};
 use quorate_journal::repair::scrub::ScrubSettings;
 use quorate_journal::repair::worker::RepairWorker;
 use quorate_journal::segment::allocator::AllocatorSettings;
@@ -91,7 +92,8 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
         segment_bytes: group.segment_bytes,
         window_bytes: group.window_bytes,
         command_bytes_max: group.command_bytes_max,
-        durability: group.durability,
+        durability: settings.initial_durability(),
+        may_bootstrap: settings.node.bootstrap,
         hash_interval: group.state_hash_interval,
         limits: state_limits(settings),
         book: group.book,
@@ -156,7 +158,14 @@ pub(crate) fn repair_worker<D: Disk + Clone>(
 }
 
 pub(crate) fn output_settings(settings: &Settings) -> OutputSettings {
+    let subscription = settings.subscription();
+    // Only the output server measures readers. Their messages go before the log that an absent member lacks.
+    let for_readers = ReaderRetention {
+        size_bytes: if subscription.listen.is_some() { settings.output_reader_bytes() } else { 0 },
+        free_bytes: 2 * release_below_bytes(settings),
+    };
     OutputSettings {
+        for_readers,
         reserve_bytes: settings.disk.full_bytes,
         scrub_interval_ns: settings.scrub.interval_ns,
         scrub_bytes_per_second: settings.scrub.bytes_per_second,

@@ -37,6 +37,7 @@ use crate::node::control::security::rotation::RotationHandler;
 use crate::node::control::security::session_names::NameHandler;
 use crate::node::control::storage::NodeStorage;
 use crate::node::control::storage::disk::ControlDisk;
+use crate::node::control::storage::peer_notes::PeerNotesWriter;
 use crate::node::control::storage::restart::DivergenceRecord;
 use crate::node::control::subscribers::SubscriberHandler;
 use crate::node::maintenance::recording::recording;
@@ -71,6 +72,7 @@ use quorate_io::disk::archive::ArchiveFolder;
 use quorate_io::wake::{Parker, Waker, parking};
 use quorate_journal::output::OutputFloor;
 use quorate_journal::snapshot::Stamp;
+use quorate_journal::state::peer_notes;
 use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::Service;
 use quorate_machine::service::schema::BuildSchema;
@@ -80,6 +82,7 @@ use quorate_replica::maintenance::output_start::StartedOutput;
 use quorate_replica::maintenance::recorder::Records;
 use quorate_replica::maintenance::retainer::Retainer;
 use quorate_replica::maintenance::snapshotter::Snapshotter;
+use quorate_sdk::config::permit::Permit;
 use quorate_sdk::config::{EdgeSettings, Settings};
 use quorate_sdk::environment::CatchUpNet;
 use quorate_sdk::idle::Idler;
@@ -135,7 +138,7 @@ pub(crate) fn wire(
     let state = &replayed.state;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let identity = identity(settings, state.service().name(), multicast);
-    let cluster_settings = ClusterSettings::new(state, settings.group.durability);
+    let cluster_settings = ClusterSettings::new(state, settings);
     let (rotation, census) = RotationHandler::new();
     let registry = state.identities().registry();
     let (name_link, name_channels) = NameLink::new();
@@ -169,13 +172,20 @@ pub(crate) fn wire(
     let schema = state.schema().build().map_or(&[][..], BuildSchema::json);
 
     let primary_doublings = options.alone_tries.min(SOLO_DOUBLINGS_MAX);
-    let node = NodeSettings { primary_doublings, multicast, ..node_settings(settings) };
+    let permit = Permit::of(settings);
+    let may_bootstrap = settings.node.bootstrap || permit.is_some();
+    let node =
+        NodeSettings { may_bootstrap, primary_doublings, multicast, ..node_settings(settings) };
     // With a new disk, a founder cannot know whether its cluster has grown.
     let may_have_peers = recovered.stateless && settings.members.len() == 1 && carrier.is_some();
     let markers = level_markers(settings);
     // Without a catch-up transport, only the leader's stream can fill the log.
     notes.wants_snapshot &= carrier.is_some();
-    let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers, notes };
+    let peers =
+        peer_notes::read(&disk).map_err(host("reading the notes about the other members"))?;
+    let peer_notes = PeerNotesWriter::new(disk.clone(), Arc::clone(&waker));
+    let log =
+        RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers, notes, peers };
     let connections = Connections {
         shared: Arc::clone(&shared),
         wakers,
@@ -254,6 +264,7 @@ pub(crate) fn wire(
             forced,
         ),
         departure,
+        permit,
         monitor: Monitor::new(settings, identity, monitoring, monitor, wall, of_core, durations),
         security: Security {
             names,
@@ -264,6 +275,7 @@ pub(crate) fn wire(
         },
         storage: NodeStorage {
             disk: control_disk,
+            peer_notes,
             divergence: DivergenceRecord { diverged: notes.has_diverged },
             restored: modes.restored.map(|_| settings.node.data_dir.clone()),
             snapshots,

@@ -73,14 +73,18 @@ fn commits(set: &[Pair<'_>], stalled: &[usize]) -> bool {
 }
 
 #[test]
-fn default_commit_waits_only_for_the_leaders_disk() {
+fn default_commit_waits_for_the_disks_of_the_leader_and_a_follower() {
     assert!(!commits(&[], &[0]));
-    assert!(commits(&[], &[1, 2]));
+    assert!(!commits(&[], &[1, 2]));
+    assert!(commits(&[], &[1]));
 }
 
 #[test]
 fn setting_group_durability_leader() {
-    assert!(commits(&[("group.durability.leader", "memory")], &[0]));
+    assert!(
+        commits(&[("group.durability.leader", "memory")], &[0, 1, 2]),
+        "the followers have that level too"
+    );
     assert!(!commits(&[("group.durability.leader", "disk")], &[0]));
 }
 

@@ -210,7 +210,8 @@ fn what_must_be_the_same_on_all_nodes_is_compared() {
     }
     let members = addresses(3);
     let constants = |set: &[Pair<'_>]| node_settings(&settings(0, &members, set)).constants("echo");
-    let own = constants(&[]);
+    // The default level of the followers is compared once the log's feature level is known.
+    let own = constants(&[("group.durability.follower", "disk")]);
     let others = [
         ("group.book.orders_max", "7"),
         ("group.book.levels_max", "7"),
@@ -219,7 +220,7 @@ fn what_must_be_the_same_on_all_nodes_is_compared() {
         ("group.window_bytes", "9000"),
         ("group.command_bytes_max", "1025"),
         ("group.durability.leader", "memory"),
-        ("group.durability.follower", "disk"),
+        ("group.durability.follower", "memory"),
         ("group.state_hash_interval", "7"),
         ("group.sessions_max", "7"),
         ("group.session_in_flight_max", "7"),

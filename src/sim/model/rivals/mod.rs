@@ -49,7 +49,7 @@ struct Rivals {
     has_late_notices: bool,
     has_designated_primaries: bool,
     begins_without_facts: bool,
-    /// `node.bootstrap` is off after the first start.
+    /// Nobody asks for a cluster after the first start.
     never_bootstraps: bool,
     flaw: Option<Flaw>,
 }

@@ -4,7 +4,7 @@ use quorate_base::frame::history::Scope;
 use quorate_base::generations::{automatic, chosen, restored};
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, NodeId, Timestamp};
-use quorate_control::election::may_bootstrap;
+use quorate_control::election::Founding;
 use quorate_control::forced_recovery::precedence::Activity;
 use quorate_control::history::rule::Verdict;
 
@@ -125,7 +125,9 @@ impl World {
             }
             Act::Bootstrap => {
                 let never = model.never_bootstraps && model.flaw != Some(Flaw::EmptyDisksBootstrap);
-                may_bootstrap(never, Recency::default())
+                let founding = if never { Founding::NotAsked } else { Founding::Asked };
+                founding
+                    .may_campaign(Recency::default())
                     .then(|| world.bootstrap(model, name, true))?;
             }
             Act::RecoverBeside(other) => world.recover_beside(model, name, &self.sides[other])?,

@@ -5,6 +5,7 @@ mod all_streams;
 mod capacity;
 mod following;
 mod history;
+mod kept;
 mod positions;
 mod protocols;
 mod starting;

@@ -1,5 +1,6 @@
 //! Which nodes may claim to have won the bootstrap election.
 
+use crate::election::Founding;
 use crate::election::rig::{Rig, recency, settings};
 use crate::election::{ElectionSettings, NodeId, Position, Tail};
 use crate::event::Event;
@@ -237,21 +238,36 @@ fn log_that_an_older_release_has_half_copied_begins_no_history() {
 }
 
 #[test]
-fn one_voter_that_never_bootstraps_prevents_an_empty_cluster() {
+fn one_voter_that_knows_of_the_cluster_prevents_an_empty_one() {
     for (voters, node) in [(1, 0), (3, 0), (3, 2)] {
         let mut rig = Rig::blank(&vec![1; voters]);
-        rig.nodes[node].machine.set_never_bootstraps(true);
+        rig.nodes[node].machine.raise_founding(Founding::Forbidden);
         rig.run(8000);
         assert_eq!(rig.leaders, [], "node {node} of {voters}");
     }
 }
 
 #[test]
-fn voters_that_never_bootstrap_elect_a_restored_log() {
+fn empty_voters_create_a_cluster_only_when_asked() {
+    for voters in [1, 3] {
+        let mut rig = Rig::blank(&vec![1; voters]);
+        for node in &mut rig.nodes {
+            node.machine.settings.founding = Founding::NotAsked;
+        }
+        rig.run(8000);
+        assert_eq!(rig.leaders, [], "{voters} voters");
+        rig.nodes[voters - 1].machine.raise_founding(Founding::Asked);
+        assert_eq!(rig.settle(), voters - 1);
+        assert!(rig.nodes.iter().all(|node| node.machine.founding() == Founding::Forbidden));
+    }
+}
+
+#[test]
+fn voters_elect_a_restored_log_without_being_asked() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     rig.nodes[2].recency = recency(3, 640);
     for node in &mut rig.nodes {
-        node.machine.set_never_bootstraps(true);
+        node.machine.settings.founding = Founding::NotAsked;
     }
     assert_eq!(rig.settle(), 2);
 }

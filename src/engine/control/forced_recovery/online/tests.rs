@@ -133,8 +133,13 @@ fn notices_do_not_change_the_message() {
     for (message, fits) in [(call, true), (Message::Opinion(pre_vote(64)), true), (request, false)]
     {
         for never_leads in [false, true] {
-            let notice =
-                Notice { never_leads, overwrites: !never_leads, diverged: false, idle: false };
+            let notice = Notice {
+                founds: false,
+                never_leads,
+                overwrites: !never_leads,
+                diverged: false,
+                idle: false,
+            };
             let envelope = Envelope { from: OWN, leadership: leadership(1), message };
             let mut datagram = envelope.encode(group, &constants);
             notice.write(&message, &mut datagram);

@@ -40,6 +40,28 @@ impl OutputReader {
         Ok(Margin { messages, left_permille: Margin::WHOLE.saturating_sub(used) })
     }
 
+    /// How many of the store's messages a subscriber whose next message has `number` can do without, at least.
+    pub fn unwanted_by(&mut self, stream: StreamName, number: u64) -> io::Result<u64> {
+        // Read first, because messages arrive meanwhile.
+        let written = self.store.lock().segments.back().map_or(0, |segment| segment.totals.start);
+        let (oldest, next) = self.bounds(stream)?;
+        let number = number.max(oldest);
+        if number >= next {
+            return Ok(written);
+        }
+        let Some(number) = self.segment_of(stream, number)? else { return Ok(written) };
+        let catalog = self.store.lock();
+        Ok(catalog
+            .all_segments()
+            .find(|segment| segment.number == number)
+            .map_or(0, |segment| segment.totals.start))
+    }
+
+    /// Lets retention delete the oldest `unwanted` messages, and keeps the later ones while the disk has room.
+    pub fn keep_from(&self, unwanted: u64) {
+        self.store.lock().unwanted = unwanted;
+    }
+
     fn segment_of(&mut self, stream: StreamName, number: u64) -> io::Result<Option<u64>> {
         let catalog = self.store.lock();
         let Some((index, _)) = catalog.stream(stream) else {

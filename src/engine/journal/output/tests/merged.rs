@@ -184,3 +184,46 @@ fn margin_follows_the_age_limit() {
         assert_eq!(margin, Margin { messages: 1, left_permille: 250 });
     }
 }
+
+fn model_for_readers(size_bytes: u64) -> Model {
+    let for_readers = ReaderRetention { size_bytes, free_bytes: 100 * 1024 };
+    Model::new(OutputSettings {
+        retention: OutputRetention::new(40 * 1024, 0),
+        for_readers,
+        ..settings()
+    })
+}
+
+#[test]
+fn retention_keeps_what_a_reader_lacks_until_it_has_read_it() {
+    for (stream, number) in [(TRADES, 300), (StreamName::ALL, 900)] {
+        let mut model = model_for_readers(u64::MAX);
+        let mut reader = model.rig.reader();
+        (0..400).for_each(|_| model.fill(12));
+        assert_eq!(reader.bounds(stream).unwrap().0, 1, "no reader has been measured yet");
+        let unwanted = reader.unwanted_by(stream, number).unwrap();
+        reader.keep_from(unwanted);
+        model.fill(12);
+        let (oldest, next) = reader.bounds(stream).unwrap();
+        assert!(1 < oldest && oldest <= number, "{oldest}");
+        let unwanted = reader.unwanted_by(stream, next).unwrap();
+        reader.keep_from(unwanted);
+        model.fill(12);
+        assert!(reader.bounds(stream).unwrap().0 > number);
+        assert!(model.rig.disk.used_bytes() < 80 * 1024);
+    }
+}
+
+#[test]
+fn absent_reader_fills_neither_the_disk_nor_more_than_its_limit() {
+    for (limit, volume, most) in
+        [(u64::MAX, 250, 150), (u64::MAX, 600, 470), (120 * 1024, 600, 120)]
+    {
+        let mut model = model_for_readers(limit);
+        model.rig.disk.set_volume(volume * 1024);
+        (0..2000).for_each(|_| model.fill(12));
+        let used = model.rig.disk.used_bytes() / 1024;
+        assert!(model.rig.reader().bounds(TRADES).unwrap().0 > 1);
+        assert!((most - 30..=most + 20).contains(&used), "{used} KiB of {volume}");
+    }
+}

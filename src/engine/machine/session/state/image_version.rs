@@ -5,8 +5,9 @@ use std::io::{self, Read};
 use crate::service::image::read_start_of;
 use quorate_base::frame::levels::{
     IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6, IMAGE_VERSION_AT_LEVEL_7,
-    IMAGE_VERSION_AT_LEVEL_8, IMAGE_VERSION_AT_LEVEL_9, IMAGE_VERSION_AT_LEVEL_10, LEVEL_4,
-    LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10, OUTPUT_LEVEL,
+    IMAGE_VERSION_AT_LEVEL_8, IMAGE_VERSION_AT_LEVEL_9, IMAGE_VERSION_AT_LEVEL_10,
+    IMAGE_VERSION_AT_LEVEL_11, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_9, LEVEL_10,
+    LEVEL_11, OUTPUT_LEVEL,
 };
 use quorate_base::frame::members::LIST_IMAGE;
 
@@ -25,13 +26,14 @@ const _: () = assert!(LIST_IMAGE.start == MAGIC.len() + size_of_val(&VERSION));
 
 /// Reads the start of an image, and returns its version.
 pub(super) fn read_version(reader: &mut dyn Read) -> io::Result<u32> {
-    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_10)
+    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_11)
 }
 
 /// The feature level that an image version stands for.
 pub(super) const fn level_of(version: u32) -> u64 {
     match version {
-        IMAGE_VERSION_AT_LEVEL_10.. => LEVEL_10,
+        IMAGE_VERSION_AT_LEVEL_11.. => LEVEL_11,
+        IMAGE_VERSION_AT_LEVEL_10 => LEVEL_10,
         IMAGE_VERSION_AT_LEVEL_9 => LEVEL_9,
         IMAGE_VERSION_AT_LEVEL_8 => LEVEL_8,
         IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
@@ -46,7 +48,8 @@ pub(super) const fn level_of(version: u32) -> u64 {
 /// The version that a state at this level writes.
 pub(super) const fn of_level(level: u64, has_raised_limits: bool) -> u32 {
     match level {
-        LEVEL_10.. => IMAGE_VERSION_AT_LEVEL_10,
+        LEVEL_11.. => IMAGE_VERSION_AT_LEVEL_11,
+        LEVEL_10 => IMAGE_VERSION_AT_LEVEL_10,
         LEVEL_9 => IMAGE_VERSION_AT_LEVEL_9,
         LEVEL_8 => IMAGE_VERSION_AT_LEVEL_8,
         LEVEL_7 => IMAGE_VERSION_AT_LEVEL_7,

@@ -12,7 +12,8 @@ use crate::node::control::core_link::CoreLink;
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::addresses::{Addresses, ReaddressStep, Receipt, locate};
 use quorate_base::frame::levels::{
-    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER, LEVEL_10_MARKER,
+    LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER, LEVEL_9_MARKER,
+    LEVEL_10_MARKER, LEVEL_11_MARKER,
 };
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
@@ -30,7 +31,7 @@ use quorate_sdk::names::{Endpoint, Names, Resolution};
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// The markers of feature levels 1 and up, each written once the log uses its level. An older
 /// release refuses a data directory with an unknown file.
-pub(crate) const LEVEL_MARKERS: [&str; 10] = [
+pub(crate) const LEVEL_MARKERS: [&str; 11] = [
     "needs-newer-quorate-feature-level-1",
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
@@ -41,9 +42,10 @@ pub(crate) const LEVEL_MARKERS: [&str; 10] = [
     LEVEL_8_MARKER,
     LEVEL_9_MARKER,
     LEVEL_10_MARKER,
+    LEVEL_11_MARKER,
 ];
 /// Written when an operator finalizes the upgrade, before the log gets the switch to the newest level.
-pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-10";
+pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-11";
 /// Marker files and folders that a data directory may hold, in addition to [`crate::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     quorate_journal::output::OUTPUT_FOLDER,
@@ -61,12 +63,14 @@ pub const MARKER_NAMES: &[&str] = &[
     LEVEL_MARKERS[7],
     LEVEL_MARKERS[8],
     LEVEL_MARKERS[9],
-    // Written by releases 0.1.3 to 0.1.6. They are no request for a later level.
+    LEVEL_MARKERS[10],
+    // Written by releases 0.1.3 to 0.1.8. They are no request for a later level.
     "needs-newer-quorate-finalizing-level-5",
     "needs-newer-quorate-finalizing-level-6",
     "needs-newer-quorate-finalizing-level-7",
     "needs-newer-quorate-finalizing-level-8",
     "needs-newer-quorate-finalizing-level-9",
+    "needs-newer-quorate-finalizing-level-10",
     FINALIZING_MARKER,
     UNAPPLIED_NAME,
     PAUSE_NAME,

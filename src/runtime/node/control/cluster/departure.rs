@@ -58,6 +58,7 @@ impl Departure {
             process,
             check: None,
             leaving: None,
+
             claimed_at: None,
             event_gate: EventGate::new(outlet),
         }

@@ -7,6 +7,7 @@ mod crash_watch;
 pub(crate) mod departure;
 mod event_gate;
 pub(crate) mod feature_level;
+pub(crate) mod founding;
 pub(super) mod limits;
 pub(super) mod member_request;
 pub(crate) mod membership;

@@ -32,7 +32,6 @@ impl OverwriteHandler {
         state: SharedForced,
         events: &mut EventSink,
     ) -> Self {
-        state.lock().modes.never_bootstraps = !settings.node.bootstrap;
         let handler = Self { state, data_dir: settings.node.data_dir.clone() };
         let own = logged.find(settings.node.id);
         handler.start(own.map_or(settings.own().observer, |own| !own.is_voter()), events);

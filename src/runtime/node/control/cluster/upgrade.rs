@@ -2,21 +2,33 @@
 
 use std::sync::atomic::Ordering;
 
+use super::settings::ClusterSettings;
 use crate::node::answer::answer;
 use quorate_admin::members::Member;
 use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::status::Upgrade;
 use quorate_admin::upgrade::{EdgeRelease, MemberRelease, UpgradeState, UpgradeStatus};
-use quorate_base::frame::levels::{LEVEL_9, LEVEL_10, NEWEST_LEVEL};
+use quorate_base::frame::levels::{LEVEL_9, LEVEL_10, LEVEL_11, NEWEST_LEVEL};
 use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::cluster::feature_level::Obstacle;
 use quorate_control::controller::Controller;
 use quorate_edge::leader::LocationHandler;
 
-/// What finalizing enables.
-const ENABLES: &str =
-    "a FIX kill switch that needs a proof for each order, and a faster MAC for datagrams";
+/// What finalizing enables, each with the level that has it.
+const ENABLES: [(u64, &str); 2] = [
+    (
+        LEVEL_10,
+        "a FIX kill switch that needs a proof for each order, and a faster MAC for datagrams",
+    ),
+    (
+        LEVEL_11,
+        "members that notice a volume that was set back, and keep messages for each other's exporters",
+    ),
+];
+/// What finalizing changes in a cluster whose operator has not chosen the followers' durability level.
+const DISK_BY_DEFAULT: &str = "the durability disk/disk in place of disk/memory. Commands then also wait for a follower's \
+                               disk. To keep disk/memory, first run `quorate set durability disk/memory`";
 
 /// What this node knows of the upgrade.
 #[derive(Clone, Copy)]
@@ -25,6 +37,7 @@ pub(crate) struct View<'a> {
     pub(crate) controller: &'a Controller,
     pub(crate) locations: &'a LocationHandler,
     pub(crate) words: &'a SharedWords,
+    pub(crate) settings: &'a ClusterSettings,
 }
 
 /// A reason why the upgrade cannot be finalized.
@@ -69,7 +82,7 @@ impl View<'_> {
             edges: leads.then(|| self.edges()),
             old_client_count: leads.then_some(0),
             old_clients: Vec::new(),
-            enables: is_open.then(|| ENABLES.to_owned()).into_iter().collect(),
+            enables: self.enables(feature_level),
             blockers: blockers.into_iter().map(|blocker| blocker.text).collect(),
         })
     }
@@ -101,6 +114,14 @@ impl View<'_> {
             why: format!("cannot finalize the upgrade: {}", texts.join("; ")),
             is_temporary: blockers.iter().all(|blocker| blocker.is_temporary),
         })
+    }
+
+    fn enables(self, feature_level: u64) -> Vec<String> {
+        let features =
+            ENABLES.into_iter().filter(|(level, _)| feature_level < *level).map(|(_, text)| text);
+        let durability =
+            self.settings.changes_at_finalize(feature_level).then_some(DISK_BY_DEFAULT);
+        features.chain(durability).map(str::to_owned).collect()
     }
 
     fn leads(self) -> bool {
@@ -185,7 +206,8 @@ const fn release_of(level: u64) -> &'static str {
     match level {
         ..LEVEL_9 => "0.1.6 or earlier",
         LEVEL_9 => "0.1.7",
-        LEVEL_10.. => "0.1.8 or later",
+        LEVEL_10 => "0.1.8",
+        LEVEL_11.. => "0.1.9 or later",
     }
 }
 

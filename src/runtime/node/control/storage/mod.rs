@@ -2,6 +2,7 @@
 
 pub(crate) mod disk;
 pub(super) mod disk_health;
+pub(crate) mod peer_notes;
 pub(crate) mod restart;
 
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use crate::node::maintenance::recording::RecordingHandler;
 use crate::node::maintenance::retention::RetentionHandler;
 use crate::node::maintenance::snapshots::SnapshotHandler;
 
+use self::peer_notes::PeerNotesWriter;
 use crate::node::threads::disk_activity::DiskActivity;
 use crate::node::threads::output::OutputHandler;
 use quorate_admin::telemetry::event_sink::EventSink;
@@ -24,6 +26,7 @@ use quorate_journal::segment::allocator::AllocatorEvent;
 pub(crate) struct NodeStorage {
     pub(crate) disk: ControlDisk,
     pub(crate) divergence: DivergenceRecord,
+    pub(crate) peer_notes: PeerNotesWriter,
     /// The data directory, while it has the record of a restore to a point.
     pub(crate) restored: Option<PathBuf>,
     pub(crate) snapshots: SnapshotHandler,
