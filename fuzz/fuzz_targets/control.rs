@@ -15,6 +15,7 @@ use quorate::control::cluster::limits::Limits;
 use quorate::control::cluster::skips::Skips;
 use quorate::control::controller::{Controller, ControllerSettings, Input};
 use quorate::control::datagram::Datagram;
+use quorate::control::election::Founding;
 use quorate::control::election::{CoreStatus, ElectionSettings, Member};
 use quorate::control::membership::changes::Changes;
 use quorate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, VoterStatus};
@@ -31,7 +32,6 @@ use quorate::types::{
     Durable, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Sequence, Term, Timestamp,
 };
 use zerocopy::{FromBytes, IntoBytes};
-use quorate::control::election::Founding;
 
 const GROUP: GroupId = GroupId(7);
 const OWN: NodeId = NodeId(0);
@@ -163,7 +163,8 @@ fn settings() -> ControllerSettings {
         promised: Leadership { generation: GENERATION, term: Term(1) },
         vote: None,
         standing: VoterStatus::Clean,
-        won_founding: false, founding: Founding::Asked,
+        won_founding: false,
+        founding: Founding::Asked,
         left: false,
         may_ack_memory: true,
         incarnation: Incarnation(1),

@@ -267,6 +267,7 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
         status.clock.skew_ms.map(|ms| format!("clock is off by {ms:+} ms")),
         when(status.keys.encryption == "between_nodes", "client traffic is not encrypted yet"),
         expiry,
+        when(status.counter("unchecked_overflow") != 0, "built without overflow checks"),
     ];
     let found: Vec<_> = all.into_iter().flatten().collect();
     // A node that is not ready never looks healthy.

@@ -34,6 +34,8 @@ pub enum RowState {
     Retired,
     /// As `Retired`, and its identity can open no name without a row.
     Suspended,
+    /// The credential that has renewed its own.
+    Renewed,
     /// Whoever knows its nonce, because the row is from feature level 7.
     Unowned,
 }
@@ -44,6 +46,7 @@ impl RowState {
         match self {
             Self::Active => "active",
             Self::Retired => "retired",
+            Self::Renewed => "renewed",
             Self::Suspended => "suspended",
             Self::Unowned => "unowned",
         }

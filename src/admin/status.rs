@@ -87,6 +87,12 @@ counted! {
         /// The entry before which applying is paused. The key is present only during a pause.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub paused_before: Option<String>,
+        /// The number of entries that the cluster has skipped because the service panicked.
+        pub skipped_entries: u64,
+        /// The last command before which this process has paused because the service panicked.
+        pub last_panic: Option<LastPanic>,
+        /// Why this node's state may be outdated; null if it is current.
+        pub stale: Option<String>,
         /// The state of snapshots.
         pub snapshot: Snapshots,
         /// Transfers of the log and of snapshots between nodes.
@@ -151,6 +157,13 @@ impl<'de> Deserialize<'de> for Status {
 }
 
 objects! {
+    struct LastPanic {
+        /// The command's entry, as `SEQUENCE:POSITION:CHECKSUM`.
+        entry: String,
+        /// The start of the panic's message.
+        message: String,
+    }
+
     /// Totals since the node started.
     struct Elections {
         /// New terms that the node took part in. Metric: `quorate_elections_total`.
@@ -820,7 +833,7 @@ impl Status {
         read! {
             role generation term handing_to standing durability sequence positions state_hash sites
             present control_dropped leader quorum since since_ms last_transfer diverged histories
-            paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
+            paused_before skipped_entries last_panic stale snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop restart scrub keys subscribers output_history
             member_transports send_error elections latency health upgrade capacities slow_requests
             missing_code session_names

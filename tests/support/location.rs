@@ -108,6 +108,7 @@ impl Location {
             .arg(&self.group.nodes[self.node].file);
         let output = cert.arg("--to").arg(self.group.path().join("london")).output().unwrap();
         assert!(output.status.success(), "{}", err(&output));
+        self.done("edit london --profile seed");
         self.done("system create room --location london");
     }
 

@@ -210,6 +210,33 @@ tests:
             exp_annotations:
               summary: "a gave up a call to another system, or the outcome of one was rejected."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecallfailed"
+  - name: ApplyPaused
+    interval: 10s
+    input_series:
+      - {series: 'quorate_apply_paused{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateApplyPaused}
+      - eval_time: 12m
+        alertname: QuorateApplyPaused
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a is paused before an entry. See event Q-1271."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateapplypaused"
+  - name: CommandPanicked
+    interval: 10s
+    input_series:
+      - {series: 'quorate_skipped_entries_total{job="quorate",instance="a"}', values: 1x30 2x90}
+      - {series: 'quorate_command_panic_info{job="quorate",instance="a",entry="7:64:1",message="too large"}', values: 1x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateCommandPanicked}
+      - eval_time: 12m
+        alertname: QuorateCommandPanicked
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, entry: "7:64:1", message: too large}
+            exp_annotations:
+              summary: "The cluster of a skipped entry 7:64:1: too large"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecommandpanicked"
   - name: QueryPanicked
     interval: 10s
     input_series:

@@ -83,6 +83,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }} serves, but another history has commands that no recovery has given up. Compare them with quorate status."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoraterivalhistory"
+      - alert: QuorateApplyPaused
+        expr: quorate_apply_paused == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is paused before an entry. See event Q-1271."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateapplypaused"
       - alert: QuorateTimerFailing
         expr: rate(quorate_timer_failures_total[1m]) > 0
         for: 2m
@@ -96,6 +103,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} gave up a call to another system, or the outcome of one was rejected."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecallfailed"
+      - alert: QuorateCommandPanicked
+        expr: >-
+          quorate_command_panic_info and ignoring (entry, message)
+          (increase(quorate_skipped_entries_total[10m]) > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster of {{ $labels.instance }} skipped entry {{ $labels.entry }}: {{ $labels.message }}"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecommandpanicked"
       - alert: QuorateQueryPanicked
         expr: increase(quorate_query_panics_total[10m]) > 0
         labels: {severity: warning}

@@ -185,6 +185,8 @@ requests! {
     ReplaceAndHold(name: IdentityName, id: Hex, key: Hex)
         = "hold-names replace NAME ID KEY", Operate, Leader, audited;
     RevokeAndHold(name: IdentityName) = "hold-names revoke NAME", Operate, Leader, audited;
+    /// As `DeriveCredential`, but the session names of the current credential can continue under the new one.
+    DeriveRenewal(name: IdentityName) = "renewed-credential NAME", Operate, Local, audited;
 
     /// The caller repeats this and the next three requests until the answer has a page.
     ListNames(ticket: Hex, below: u64, identity: Option<IdentityName>)

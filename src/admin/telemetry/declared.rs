@@ -300,6 +300,9 @@ events! {
     apply_paused(id: EntryId, unapplied: bool) => APPLY_PAUSED
         "applying is paused before entry {id}{}",
         if unapplied { "" } else { "; this node may have applied it before" };
+    panicked_alone(id: EntryId, applied_by: Option<NodeId>) => PANICKED_ALONE
+        "entry {id} cannot be skipped, because {}",
+        applied_by.map_or_else(|| "this node may have applied it before".to_owned(), |node| format!("node {node} has applied it"));
     entry_skipped(id: EntryId) => ENTRY_SKIPPED "the cluster skips entry {id}";
     apply_resumed(id: EntryId) => APPLY_RESUMED "applying resumes at entry {id}";
     timer_failing(timer: u64, failures: u64; why: Rejection) => TIMER_FAILING { rejection: why.0 }
@@ -339,6 +342,8 @@ events! {
     schema_refused(entry: Sequence, change: &str; why: ApplyStop) => SCHEMA_REFUSED "{why}";
     types_unreadable(types: &str; why: ApplyStop) => SCHEMA_REFUSED "{why}";
     schema_risk(places: &[String]; what: &str) => SCHEMA_RISK "{what}: {}", places.join("; ");
+    build_refused(; why: ApplyStop) => SCHEMA_REFUSED "{why}";
+    overflow_unchecked(; why: &str) => OVERFLOW_UNCHECKED "{why}";
     schema_partial(places: &[String]) => SCHEMA_PARTIAL
         "the schema does not cover these types: {}", places.join("; ");
 }

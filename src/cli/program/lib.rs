@@ -7,6 +7,7 @@
 
 mod builds;
 mod cluster;
+mod currency;
 pub mod custom;
 mod destination;
 mod drill;

@@ -64,6 +64,11 @@ pub(crate) enum FieldError {
     SettingsSize(usize),
     #[error("settings must not be nested more than {SETTINGS_DEPTH_MAX} levels deep")]
     SettingsDepth,
+    #[error(
+        "with failover and no guard, both sides can drive a device while the link is down. Add --guards or \
+         --profile strict, or accept that with --profile seed"
+    )]
+    UnguardedFailover,
     #[error("window_start requires window_length")]
     NoWindowLength,
     #[error("a module needs a system: pass --system")]
@@ -107,7 +112,9 @@ pub(crate) fn record(
                 Some(Body::Location(now)) => *now,
                 _ => new_location(id),
             };
+            let before = location;
             set.iter().try_for_each(|(key, value)| set_location(&mut location, key, value))?;
+            choose_failover(&before, &mut location, set)?;
             check_window(&mut location)?;
             Record::new(id, ordered, &Body::Location(&location))
         }
@@ -159,7 +166,31 @@ pub(crate) fn record(
 
 fn new_location(id: RecordId) -> LocationRecord {
     let (name, timeout) = (named(id), TIMEOUT_MS_DEFAULT.into());
-    LocationRecord { name, timeout, failover: 1, ..LocationRecord::new_zeroed() }
+    LocationRecord { name, timeout, ..LocationRecord::new_zeroed() }
+}
+
+/// Whether the cluster may take over while a cut-off edge still drives the same devices.
+fn may_overlap(location: &LocationRecord) -> bool {
+    let has_lease = Profile::of(location.profile, location.timeout.get()).lease_ns().is_some();
+    !has_lease && location.guards().next().is_none()
+}
+
+/// Turns failover on with the first profile or guard, and refuses an overlap that nobody has chosen.
+fn choose_failover(
+    before: &LocationRecord,
+    after: &mut LocationRecord,
+    set: &Map<String, Value>,
+) -> Result<(), FieldError> {
+    let names_profile = set.contains_key("profile");
+    let was_open = may_overlap(before) && before.profile == 0;
+    if was_open && !set.contains_key("failover") && (names_profile || !may_overlap(after)) {
+        after.failover = 1;
+    }
+    let overlaps = |location: &LocationRecord| location.failover == 1 && may_overlap(location);
+    if overlaps(after) && !overlaps(before) && !names_profile {
+        return Err(FieldError::UnguardedFailover);
+    }
+    Ok(())
 }
 
 fn new_module(id: RecordId) -> ModuleRecord {
@@ -450,4 +481,45 @@ pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, FieldErro
     let fields: Option<Map<_, _>> = serde_json::from_str(&change.fields).ok();
     let fields = fields.filter(|fields| !fields.is_empty() && !fields.contains_key("system"));
     fields.ok_or(FieldError::BadChange)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failover_without_a_guard_must_be_chosen() {
+        let fails_over = |edits: &[Value]| {
+            let id = RecordId::new("london").unwrap();
+            let ordered = Ordered { after: Default::default(), order: 1, by: Default::default() };
+            let mut now = None;
+            for set in edits {
+                now = Some(
+                    record(
+                        RecordKind::Location,
+                        id,
+                        ordered,
+                        now.as_ref(),
+                        set.as_object().unwrap(),
+                    )
+                    .ok()?,
+                );
+            }
+            let Body::Location(location) = now.as_ref()?.body()? else { return None };
+            Some(location.failover == 1)
+        };
+        let guarded = serde_json::json!({"guards": ["10.0.0.1:7000"]});
+        for (edits, expected) in [
+            (serde_json::json!([{}, {"timeout": "30s"}]), Some(false)),
+            (serde_json::json!([{"failover": true}]), None),
+            (serde_json::json!([{}, {"profile": "seed"}, {"timeout": "30s"}]), Some(true)),
+            (serde_json::json!([{"profile": "strict"}]), Some(true)),
+            (serde_json::json!([{"profile": "strict", "failover": false}, guarded]), Some(false)),
+            (serde_json::json!([{}, guarded]), Some(true)),
+            (serde_json::json!([guarded, {"guards": []}]), None),
+            (serde_json::json!([guarded, {"guards": [], "failover": false}]), Some(false)),
+        ] {
+            assert_eq!(fails_over(edits.as_array().unwrap()), expected, "{edits}");
+        }
+    }
 }

@@ -209,8 +209,8 @@ fn controller_settings<M, V, S: Service>(
         }
     }
     let mut skips = Skips::new(settings.node, state.skipped_mut().clone(), settings.mutants);
-    if let Some((StoredPause { entry, since }, unapplied)) = replayed.pause {
-        skips.pause_before(entry, unapplied, since, recovered.tail.position);
+    if let Some((StoredPause { entry, since, cause }, unapplied)) = replayed.pause {
+        skips.pause_before(entry, unapplied, since, recovered.tail.position, cause);
     }
     let limits = LimitId::all().filter_map(|id| {
         let Capacity { name, limit: in_force, room, used, .. } = state.capacity(id)?;

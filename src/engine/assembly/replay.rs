@@ -99,7 +99,8 @@ pub fn replay<D: Disk + Clone, M, V, S: Service>(
     };
     let restored = log.replay_reporting(Commit::default(), tail, state, &on_read);
     let restored = restored.map_err(ReplayFailure::Log)?;
-    let replay = StartupReplay::prepare(log, files, restored.at, commit, tail, state)?;
+    let is_restored = recovered.state.leadership.term.0 == 0 && tail.0 > 0;
+    let replay = StartupReplay::prepare(log, files, restored.at, commit, tail, is_restored, state)?;
     let (from, goal) = (restored.at.before.position, replay.goal());
     progress(Progress::Restored { from, goal });
     let output = output.map(|OutputSetup { settings, wakers, fresh }| {

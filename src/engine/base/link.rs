@@ -50,7 +50,9 @@ pub use wake::{CoreWakers, NoWake, Wake};
 use crate::frame::Predecessor;
 use crate::frame::capacity::LimitId;
 use crate::frame::controls::{GroupControl, InForce, Who};
+use crate::frame::entry_id::EntryId;
 use crate::frame::locations::{Kept, Record};
+use crate::frame::panic_text::PanicText;
 use crate::frame::skip::Resolution;
 use crate::frame::versions::ApplyStop;
 use crate::limits::{LANE_MAILBOX_DEPTH, MAILBOX_DEPTH};
@@ -144,6 +146,8 @@ pub enum ControlToCore {
         record: Resolution,
         /// If set, the record is appended only at this position.
         tail: Option<Position>,
+        /// The message of the panic, if the cluster skips the entry by itself.
+        cause: PanicText,
         /// The operator.
         by: Who,
     },
@@ -513,6 +517,15 @@ pub enum CoreToControl {
     },
     /// A paused core has found a committed resolution.
     Resolved(Resolution),
+    /// The service has panicked on a command, which is rolled back. The core pauses before it.
+    Panicked {
+        /// The command's entry.
+        entry: EntryId,
+        /// The message of the panic.
+        cause: PanicText,
+        /// End of the log at that moment.
+        since: Position,
+    },
     /// A notification about a log transfer.
     Lane(TransferNotice),
     /// An event for the operator.

@@ -8,6 +8,9 @@ use super::{CLIENT_NAME_BYTES_MAX, ClientSettingsError};
 use quorate_machine::service::hash::Fingerprint;
 use quorate_transport::auth::proof::Prover;
 
+const _: () =
+    assert!(CLIENT_NAME_BYTES_MAX == quorate_transport::stream::datagram::HELLO_NAME_BYTES_MAX);
+
 /// Checks the name of a named session.
 ///
 /// # Errors

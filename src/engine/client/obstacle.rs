@@ -125,7 +125,7 @@ impl fmt::Display for Obstacle {
             ),
             Self::NoIdentityKey => f.write_str(
                 "the leader's keys.file lacks the identity key of this credential: after a \
-                 rotation, run `quorate identity issue --replace --hold-names`. Otherwise copy the \
+                 rotation, run `quorate identity issue --replace`. Otherwise copy the \
                  key file to every node, and run `quorate key reload` on each",
             ),
             Self::NotEncrypted => f.write_str(

@@ -26,6 +26,7 @@ use quorate_transport::stream::datagram::{
     HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT, REFUSE_NAMES_CLIENT,
     REFUSE_REPLACED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
+use quorate_transport::stream::datagram::{REFUSE_BAD_CREDENTIAL, REFUSE_SAY_NAME};
 
 /// A named client starts below this epoch, and so replaces nobody before a leader has answered it.
 const FIRST_NAMED_EPOCHS: u64 = 1 << 31;
@@ -43,6 +44,8 @@ pub(super) struct Protocol {
     pub(super) prover: Option<Prover>,
     /// Only a named session has one. With `prover`, it decides the nonce.
     name: Option<Box<str>>,
+    /// The leader has asked for the name, because the credential was renewed.
+    says_name: bool,
     /// The challenge that the next hello must repeat; 0 if there is none.
     pub(super) invitation: u64,
     /// Why the last hello was refused.
@@ -72,7 +75,7 @@ pub(super) enum Refused {
     NotOurs,
     /// Close: another client has taken the session over.
     Replaced,
-    /// Repeat the hello at once. The epoch has been raised.
+    /// Repeat the hello at once. The epoch has been raised, or the hello now says more.
     LowEpoch,
     /// Repeat the hello at once, with the refusal's stamp as [`Protocol::invitation`].
     Invited,
@@ -102,6 +105,7 @@ impl Protocol {
             answered_through: ClientSequence(ticket.next.0 - 1),
             losses: Losses::default(),
             has_claimed: false,
+            says_name: false,
             timeout_ns: None,
         }
     }
@@ -193,7 +197,10 @@ impl Protocol {
         let invitation = core::mem::take(&mut self.invitation);
         let proof = self.prover.map(|prover| prover.prove(&hello, invitation));
         let trailer = proof.as_ref().map_or(name.as_bytes(), IntoBytes::as_bytes);
-        send(hello.as_bytes(), trailer, invitation);
+        match self.name.as_deref().filter(|_| self.says_name) {
+            Some(own) => send(hello.as_bytes(), &[trailer, own.as_bytes()].concat(), invitation),
+            None => send(hello.as_bytes(), trailer, invitation),
+        }
     }
 
     /// The nonce in the current hellos, and so in their refusals.
@@ -305,6 +312,10 @@ impl Protocol {
                 Refused::LowEpoch
             }
             REFUSE_REPLACED | REFUSE_LOW_EPOCH => Refused::NotOurs,
+            REFUSE_BAD_CREDENTIAL if detail & REFUSE_SAY_NAME != 0 => {
+                let has_said = core::mem::replace(&mut self.says_name, true);
+                if has_said { Refused::NotOurs } else { Refused::LowEpoch }
+            }
             UNKNOWN_SESSION
                 if detail & REFUSE_NAMES_CLIENT != 0 && stamp != self.hold.claimant().id =>
             {

@@ -5,7 +5,7 @@
 
 use crate::admission::GroupConstants;
 use crate::cluster::limits::RoomReport;
-use crate::cluster::skip::{SkipMessage, skip_count, with_skip_count};
+use crate::cluster::skip::{SkipMessage, take_skip_count, with_skip_count};
 use crate::forced_recovery::discards::DiscardReport;
 use crate::forced_recovery::online::Notice;
 use crate::forced_recovery::precedence::HistoryNotice;
@@ -17,6 +17,7 @@ use crate::rollback::MarkReport;
 use crate::sites::progress::ProgressReport;
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::types::{GroupId, NodeId, Timestamp};
+use zerocopy::{FromBytes, IntoBytes};
 
 /// A decoded control datagram, without its MAC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,13 +124,16 @@ impl Datagram {
         if let Some((from, report)) = MarkReport::decode(bytes, group) {
             return Ok(Self::Mark(from, report));
         }
+        let mut wire = ControlDatagram::read_from_bytes(bytes).ok();
+        let skipped = wire.as_mut().map_or(0, take_skip_count);
+        let bytes = wire.as_ref().map_or(bytes, IntoBytes::as_bytes);
         let (envelope, constants) = Envelope::decode(bytes, group)?;
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
             service_versions: ControlDatagram::versions(bytes),
             finalizing: ControlDatagram::is_finalizing(bytes),
         });
-        let (skipped, notice) = (skip_count(bytes), Notice::read(&envelope.message, bytes));
+        let notice = Notice::read(&envelope.message, bytes);
         let history = HistoryNotice::read(&envelope, bytes);
         let may_have_facts = history.is_some() && HistoryNotice::promises_facts(bytes);
         Ok(Self::Election(

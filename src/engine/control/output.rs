@@ -10,6 +10,7 @@ use crate::event::Event;
 use crate::history::meetings::Comparison;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::members::sites::SiteName;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::generations::{Discarded, Superseded, Wait};
 use quorate_base::link::{ControlToCore, HardState, ListRequest, LogChunk};
@@ -53,6 +54,9 @@ pub enum Record {
     Finalizing,
     /// The pause that began with the log ending here is binding, because peers will rely on it.
     PauseConfirmed(Position),
+    /// The proof that this node has never applied the command on which it has panicked, and a binding
+    /// pause before it. Without a proof, the record is not stored, and the node halts.
+    Panic { entry: EntryId, cause: PanicText, since: Position },
     /// A committed skip or resume record.
     Resolution { resolution: Resolution, is_new_skip: bool, ends_pause: bool },
     /// The node waits for an operator, or no longer does.
@@ -111,6 +115,11 @@ pub enum Report {
     LevelRaised(u64),
     EntrySkipped(EntryId),
     ApplyResumed(EntryId),
+    /// This node halts, because it has panicked on an entry that `by` has applied.
+    PanickedAlone {
+        entry: EntryId,
+        by: NodeId,
+    },
     OverwriteUsed {
         leader: NodeId,
         generation: Generation,

@@ -45,6 +45,7 @@ use quorate_machine::service::{Role, Service};
 use quorate_machine::session::State;
 use quorate_transport::auth::proof::HelloProof;
 use quorate_transport::channel::claimant::Claimant;
+use quorate_transport::stream::datagram::HELLO_NAME_BYTES_MAX;
 use quorate_transport::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, FLAG_OFFERS_AEGIS, MatchAnswer, MatchRequest,
     NakRange, StatusBody, parse,
@@ -416,7 +417,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.notify_control(CoreToControl::HistoryCompared(answer));
             }
             ControlToCore::RaiseDurability { to, by } => self.raise_durability(to, by, now),
-            ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
+            ControlToCore::Propose { record, tail, cause, by } => {
+                self.propose(record, tail, &cause, by, now)
+            }
             ControlToCore::Resolve(record) => self.resolve(record),
             ControlToCore::Identities => self.on_identity_message(now),
             ControlToCore::FixOperations => self.append_fix_operations(now),
@@ -760,8 +763,8 @@ pub(super) struct HelloBytes {
     pub(super) offers_aegis: bool,
 }
 
-/// Longest hello: its fixed part and a proof, which is longer than any name.
-const HELLO_BYTES_MAX: usize = 32 + size_of::<HelloProof>();
+/// Longest hello: its fixed part, a proof, and a session's name.
+const HELLO_BYTES_MAX: usize = 32 + size_of::<HelloProof>() + HELLO_NAME_BYTES_MAX;
 
 impl HelloBytes {
     pub(super) fn copy(claimant: Claimant, body: &[u8]) -> Self {

@@ -20,7 +20,8 @@ use super::memory::hot_tier::told_tier;
 use super::memory::shared_page::SharedReader;
 use super::process::background::{self, Pace};
 use crate::disk::links;
-use quorate_base::frame::skip::Skipped;
+use quorate_base::frame::panic_text::PanicText;
+use quorate_base::frame::skip::{Resolution, Skipped};
 use quorate_base::frame::{FrameHeader, Predecessor, run};
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::{Commit, GroupId, Position, Sequence, Timestamp};
@@ -457,16 +458,40 @@ impl LogReader {
     /// Returns the entries that later skip records name, as far as the log can be read now. The
     /// reader stays where it is. Pass them to a state before you replay the log into it.
     pub fn skipped_entries(&mut self) -> Skipped {
-        let (before, end) = (self.before(), self.limit());
         let mut skipped = Skipped::default();
+        self.look_ahead(|found| {
+            skipped.note(&found.header, found.payload);
+            None::<()>
+        });
+        skipped
+    }
+
+    /// Returns the message of the panic from the later record that skips `entry`. The reader stays where it is.
+    #[doc(hidden)]
+    pub fn cause_of_skip(&mut self, entry: Sequence) -> Option<PanicText> {
+        let cause = self.look_ahead(|found| {
+            let record = Resolution::read(&found.header, found.payload)?;
+            (record.skip && record.entry.sequence == entry)
+                .then(|| Resolution::cause(found.payload))
+        });
+        cause.flatten()
+    }
+
+    /// Shows the later frames to `visit`, until it returns a value.
+    fn look_ahead<T>(&mut self, mut visit: impl FnMut(&Found<'_>) -> Option<T>) -> Option<T> {
+        let before = self.before();
+        let end = self.limit();
         if self.runs.inside().is_some() {
             let _ = self.next_in_run(); // positions the walker after a restart
         }
-        while let Ok(Some(found)) = self.walker.next_frame(end) {
-            skipped.note(&found.header, found.payload);
+        let mut result = None;
+        while result.is_none()
+            && let Ok(Some(found)) = self.walker.next_frame(end)
+        {
+            result = visit(&found);
         }
         self.restart(before);
-        skipped
+        result
     }
 
     /// Continues after the entry `before`, which is not verified. Use it to read past damage.

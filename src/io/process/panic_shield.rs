@@ -12,6 +12,7 @@ use std::sync::Once;
 use std::{fmt, io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use quorate_base::frame::panic_text::message_of;
 
 /// The longest panic message that is kept, in characters.
 const MESSAGE_CHARS_MAX: usize = 1000;
@@ -29,9 +30,7 @@ pub struct Panic {
 
 impl Panic {
     pub fn new(payload: &dyn Any, at: Option<&Location<'_>>) -> Self {
-        let message = payload.downcast_ref::<String>().map(String::as_str);
-        let message = message.or_else(|| payload.downcast_ref::<&str>().copied());
-        let message = message.unwrap_or("no message").chars().take(MESSAGE_CHARS_MAX).collect();
+        let message = message_of(payload).chars().take(MESSAGE_CHARS_MAX).collect();
         Self { message, location: at.map(ToString::to_string) }
     }
 }

@@ -187,6 +187,20 @@ fn consensus(page: &mut Page, status: &Status) {
 }
 
 fn service(page: &mut Page, status: &Status) {
+    page.metric(
+        "skipped_entries_total",
+        "Entries that the cluster has skipped because the service panicked.",
+    )
+    .value(status.skipped_entries);
+    page.metric(
+        "command_panic_info",
+        "1 for the last command on which the service panicked, by entry and message.",
+    );
+    if let Some(last) = &status.last_panic {
+        page.series(&[("entry", last.entry.as_str()), ("message", last.message.as_str())], 1_u64);
+    }
+    page.metric("apply_paused", "1 while applying is paused before an entry.")
+        .value(u64::from(status.paused_before.is_some()));
     page.metric("query_panics_total", "Queries on which the service panicked.")
         .value(status.counter("query_panics"));
     page.metric("slow_requests_total", "Commands and queries that took 100 ms or more.")

@@ -27,6 +27,8 @@ use self::start::application::Application;
 use self::start::open::Handles;
 pub use self::start::open::OWN_NAMES;
 pub use self::start::open::{check_configured_service, check_service};
+#[doc(hidden)]
+pub use self::start::schema::{UNCHECKED_OVERFLOW, wraps_in_silence};
 pub use self::start::settings::description;
 pub use self::start::settings::state_limits;
 pub use crate::node::control::cluster::address_book::MARKER_NAMES;

@@ -407,6 +407,7 @@ impl Reader<'_> {
                 .path("node.admin_socket")
                 .unwrap_or_else(|| data_dir.join("admin.sock")),
             pack_runs: self.flag("node.pack_runs"),
+            skip_panics: self.flag("node.skip_panics"),
             bootstrap: self.flag("node.bootstrap"),
             auto_finalize: self.flag("node.auto_finalize"),
             stages_every: self.number("node.stages_every"),

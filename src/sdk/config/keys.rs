@@ -361,6 +361,12 @@ pub const KEYS: &[Key] = &[
         "Create an empty cluster whenever no voter has data, without `quorate bootstrap`. Use it only for clusters that you throw away, because hosts that start without their disks then begin a second history.",
     ),
     key(
+        "node.skip_panics",
+        ValueKind::Flag,
+        Default::Flag(true),
+        "Let the cluster skip a command on which the service panics. With `false`, the node halts instead.",
+    ),
+    key(
         "node.pack_runs",
         ValueKind::Flag,
         Default::Flag(true),

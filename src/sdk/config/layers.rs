@@ -148,6 +148,7 @@ impl ConfigBuilder {
         self.values.retain(|name, _| {
             name == "node.stages_every"
                 || name == "node.pack_runs"
+                || name == "node.skip_panics"
                 || name == "node.bootstrap"
                 || name == "node.auto_finalize"
                 || !own.iter().any(|prefix| name.starts_with(prefix))

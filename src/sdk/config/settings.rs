@@ -152,6 +152,8 @@ pub struct NodeSettings {
     pub stages_every: u64,
     /// Whether this node, as leader, may log several commands in one frame.
     pub pack_runs: bool,
+    /// Whether the cluster may skip a command on which the service panics.
+    pub skip_panics: bool,
     /// Whether this node, as leader, finalizes an upgrade as soon as it can.
     pub auto_finalize: bool,
     /// Whether this node creates an empty cluster without being asked to.

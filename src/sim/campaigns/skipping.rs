@@ -1,7 +1,9 @@
 //! The skip phase, which some runs enter after they have converged. The service panics on one
-//! command, and the operator follows the runbook while nodes crash: pause every node, then skip the
-//! entry. If the cluster refuses, the operator fixes the service and cancels the pause. In a third
-//! of the runs one node does not panic, so the cluster must refuse.
+//! command, while nodes crash. In half of the runs the operator follows the runbook: pause every
+//! node, then skip the entry. In the others the cluster acts by itself, also across partitions, and
+//! the service either unwinds or ends its process. If the entry is not skipped, the operator fixes
+//! the service and cancels the pause. In some runs the service panics on all nodes but one, on one
+//! node, or on the leader alone, so the cluster must refuse.
 //!
 //! A panic interrupts a step of the core, so the ordinary checkers are suspended.
 //!
@@ -13,7 +15,7 @@
 //! * `skip`: a backup from after the pause restores to the cluster's commands. It has the log's record of
 //!   the decision, but not the node's file of skipped entries.
 
-use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::collections::BTreeSet;
 
 use crate::check::Violation;
@@ -24,14 +26,18 @@ use crate::host::steps::SUPERVISOR_NS;
 use crate::operator::backups::{backup_limit, state_of_backup};
 use crate::workload::client::{ClientResult, Ended};
 use crate::world::actor::{Actor, Turn};
+use crate::world::paths::Traffic;
 use crate::world::{Event, World};
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::levels::Capability;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::frame::run::is_inner;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::types::{Nanos, Position};
 use quorate_client::Outcome;
 use quorate_machine::service::Rejection;
+use quorate_replica::maintenance::skip_files::{TextFiles, Unapplied};
 
 /// Time allowed for the phase, ns.
 const SKIP_NS: u64 = 40 * Nanos::SECOND;
@@ -41,12 +47,20 @@ const ASK_NS: u64 = 100 * Nanos::MILLISECOND;
 /// Additional commands that each client may send before the panic, and again after the skip.
 const COMMANDS: u64 = 5;
 
+pub(crate) const POISON_TEXT: &str = "poisoned";
+
 /// The command on which the service panics: the first that any node applies at `index`.
 #[derive(Debug, Default)]
 pub(crate) struct Poison {
     /// Its index in the applied order, plus one. 0 until the phase begins.
     index: AtomicU64,
     number: AtomicU64,
+    /// The nodes pause by themselves.
+    is_automatic: AtomicBool,
+    /// A core catches the panic.
+    is_caught: AtomicBool,
+    /// Such a core is running now.
+    unwinds: AtomicBool,
 }
 
 impl Poison {
@@ -56,6 +70,29 @@ impl Poison {
         }
         self.number.load(Relaxed) == number
     }
+
+    /// Whether the service must really panic. Otherwise its caller ends the process.
+    pub(crate) fn unwinds(&self) -> bool {
+        self.unwinds.load(Relaxed)
+    }
+
+    /// Runs a step of a core.
+    pub(crate) fn in_core(&self, is_fixed: bool, step: impl FnOnce() -> usize) -> usize {
+        self.unwinds.store(self.is_caught.load(Relaxed) && !is_fixed, Relaxed);
+        let work = step();
+        self.unwinds.store(false, Relaxed);
+        work
+    }
+
+    /// Stores what a process does when a panic ends it.
+    pub(crate) fn record_panic(&self, unapplied: &Unapplied<impl TextFiles>, entry: EntryId) {
+        let stored = if self.is_automatic.load(Relaxed) {
+            unapplied.pause_after_panic(entry, &PanicText::new(POISON_TEXT), None)
+        } else {
+            unapplied.record(entry)
+        };
+        stored.expect("the files are in memory");
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,6 +101,8 @@ enum Stage {
     Serving,
     /// Nodes panic and restart until the operator reacts.
     Panicking { entry: EntryId, until: Nanos },
+    /// The operator waits for the cluster, and fixes the service at `fix_at`.
+    Automatic { entry: EntryId, strike_at: Nanos, fix_at: Nanos },
     /// The operator asks for the skip, and for a cancellation from `cancel_at` on.
     Paused { entry: EntryId, ask_at: Nanos, cancel_at: Nanos },
     /// No node is paused any more.
@@ -76,6 +115,8 @@ pub(crate) struct Skipping {
     /// Bit mask of the nodes that are paused at their next start.
     to_pause: u32,
     crashes_left: u64,
+    /// A node was killed while the cluster acted by itself, and may have lost its proof.
+    has_killed: bool,
     /// A node has applied the entry without a panic.
     applied: bool,
     /// A node began the phase as provisional. It cannot prove anything about the entries before it had caught up.
@@ -122,13 +163,16 @@ impl Skipping {
         }
         world.trace.line(world.now, || format!("node {node}: panics on {entry}"));
         if let Some(process) = &world.machines[node].process {
-            process.unapplied.record(entry).expect("the files are in memory");
+            world.machines[node].poison.record_panic(&process.unapplied, entry);
         }
         world.coverage.hit("panic-inside-run", is_inner(entry.position).into());
         world.end(node, "panicked");
         let until = world.now.plus(world.nemesis.random.below(2 * SUPERVISOR_NS));
         let stage = &mut self.stage;
         match stage {
+            Stage::Serving if world.machines[node].poison.is_automatic.load(Relaxed) => {
+                *stage = automatic(world, entry)
+            }
             Stage::Serving => *stage = Stage::Panicking { entry, until },
             Stage::Resolved => {
                 return violation(format!("node {node} meets the skipped entry {entry}"));
@@ -155,6 +199,13 @@ impl Skipping {
         world: &mut World,
         until: Nanos,
     ) -> Result<(), Violation> {
+        let mut processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
+        if self.stage == Stage::Serving
+            && let Some((entry, _)) =
+                processes.find_map(|process| process.controller.skips().last_panic())
+        {
+            self.stage = automatic(world, entry);
+        }
         let Self { stage, applied, .. } = *self;
         if applied && has_skipped(world) {
             return violation("an entry is skipped that a node has applied".to_owned());
@@ -164,6 +215,24 @@ impl Skipping {
             Stage::Paused { .. } if self.is_resolved(world) => self.add_late_joiner(world),
             Stage::Paused { entry, ask_at, cancel_at } if world.now >= ask_at => {
                 self.ask_to_resolve(world, entry, cancel_at)?;
+            }
+            Stage::Automatic { .. } if all_have_skipped(world) && self.is_resolved(world) => {
+                world.coverage.hit("skipped-by-itself", 1);
+                world.paths.heal();
+                self.add_late_joiner(world);
+            }
+            Stage::Automatic { entry, fix_at, .. } if world.now >= fix_at => {
+                if !self.has_killed && self.must_skip(world) {
+                    return violation(format!("every node panics, but {entry} is not skipped"));
+                }
+                world.paths.heal();
+                self.stage = Stage::Paused { entry, ask_at: world.now, cancel_at: world.now };
+                world.machines.iter_mut().for_each(|machine| machine.is_fixed = true);
+            }
+            Stage::Automatic { entry, strike_at, fix_at } if world.now >= strike_at => {
+                self.strike(world);
+                let strike_at = world.now.plus(world.nemesis.random.below(3 * ASK_NS));
+                self.stage = Stage::Automatic { entry, strike_at, fix_at };
             }
             Stage::Serving if world.now < until => {}
             // The service never panics if a mismatch has made each session reject its commands.
@@ -176,6 +245,30 @@ impl Skipping {
             _ => {}
         }
         world.look_again(until, world.phase)
+    }
+
+    /// Whether every node panics, and can prove that it has not applied the entry.
+    fn must_skip(&self, world: &World) -> bool {
+        // A designated primary that continues alone takes its whole log for committed.
+        !self.had_provisional
+            && !world.plan.solo
+            && !world.machines.iter().any(|it| it.is_fixed || it.may_have_forgotten())
+    }
+
+    /// Ends the last partition, and may kill a node or cut it off.
+    fn strike(&mut self, world: &mut World) {
+        world.paths.heal();
+        let Some(left) = self.crashes_left.checked_sub(1) else { return };
+        self.crashes_left = left;
+        let node = world.nemesis.random.below(world.plan.nodes as u64) as usize;
+        if world.nemesis.random.below(2) == 0 {
+            self.has_killed = true;
+            return world.end(node, "killed");
+        }
+        for other in (0..world.plan.nodes).filter(|other| *other != node) {
+            world.paths.cut(node, other, Traffic::Both, true);
+            world.paths.cut(other, node, Traffic::Both, world.nemesis.random.below(2) == 0);
+        }
     }
 
     fn is_resolved(&mut self, world: &mut World) -> bool {
@@ -207,11 +300,7 @@ impl Skipping {
             let answer = controller.resolve(Resolution { entry, skip }, Who::default());
             world.trace.line(world.now, || format!("node {leader}: skip = {skip}: {answer:?}"));
             if answer.is_err_and(|why| !why.may_pass()) {
-                // A designated primary that continues alone takes its whole log for committed.
-                if !self.had_provisional
-                    && !world.plan.solo
-                    && !world.machines.iter().any(|it| it.is_fixed || it.may_have_forgotten())
-                {
+                if self.must_skip(world) {
                     return violation(format!("every node panics, but the answer is {answer:?}"));
                 }
                 world.coverage.hit("skip-refused", 1);
@@ -254,7 +343,7 @@ impl Skipping {
             }
         }
         let poison = world.machines[0].poison.number.load(Relaxed);
-        if has_skipped(world) && first.contains(&poison) {
+        if (has_skipped(world) || self.skipped > 0) && first.contains(&poison) {
             return violation(format!("the skipped command {poison:x} took effect"));
         }
         let Self { before, answered, skipped, .. } = self;
@@ -292,9 +381,19 @@ pub(crate) fn begin_skipping(world: &mut World) -> Result<(), Violation> {
     // The second command of a burst is inside a run.
     let index = before.len() as u64 + u64::from(world.plan.uses(Feature::Bursts));
     world.machines[0].poison.index.store(index + 1, Relaxed);
+    let level = world.process(0).core.state().feature_level();
+    let is_automatic =
+        Capability::AutomaticSkips.is_enabled_at(level) && world.nemesis.random.below(2) == 0;
+    let is_caught = is_automatic && world.nemesis.random.below(3) > 0 && cfg!(panic = "unwind");
+    world.machines[0].poison.is_automatic.store(is_automatic, Relaxed);
+    world.machines[0].poison.is_caught.store(is_caught, Relaxed);
     if world.plan.nodes > 1 && world.nemesis.random.below(3) == 0 {
-        let node = world.nemesis.random.below(world.plan.nodes as u64) as usize;
-        world.machines[node].is_fixed = true;
+        let drawn = world.nemesis.random.below(world.plan.nodes as u64) as usize;
+        let kind = if is_automatic { world.nemesis.random.below(3) } else { 0 };
+        let chosen = world.leader().filter(|_| kind == 2).unwrap_or(drawn);
+        for machine in &mut world.machines {
+            machine.is_fixed = (machine.node == chosen) == (kind == 0);
+        }
     }
     // A paused core needs the entries after the pause in its hot tier.
     world.plan.command_bytes_max = world.plan.command_bytes_max.min(200);
@@ -303,6 +402,7 @@ pub(crate) fn begin_skipping(world: &mut World) -> Result<(), Violation> {
         stage: Stage::Serving,
         to_pause: 0,
         crashes_left: world.nemesis.random.below(4),
+        has_killed: false,
         applied: false,
         had_provisional: world.machines.iter().any(Machine::may_have_forgotten),
         before,
@@ -316,4 +416,15 @@ pub(crate) fn begin_skipping(world: &mut World) -> Result<(), Violation> {
 fn has_skipped(world: &World) -> bool {
     let mut processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
     processes.any(|process| process.controller.skips().count() > 0)
+}
+
+fn all_have_skipped(world: &World) -> bool {
+    world
+        .machines
+        .iter()
+        .all(|machine| machine.process.as_ref().is_some_and(|it| it.controller.skips().count() > 0))
+}
+
+fn automatic(world: &World, entry: EntryId) -> Stage {
+    Stage::Automatic { entry, strike_at: world.now, fix_at: world.now.plus(2 * PATIENCE_NS) }
 }

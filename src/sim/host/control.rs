@@ -511,6 +511,11 @@ impl World {
             }
             Record::DiscardReported => self.operator.discards.lend().forget_discard(self, node)?,
             Record::Finalizing => self.store_finalizing_marker(node)?,
+            Record::Panic { entry, cause, since } => {
+                let stored =
+                    self.process(node).unapplied.pause_after_panic(entry, &cause, Some(since));
+                return Ok(matches!(stored, Ok(true)));
+            }
             Record::PauseConfirmed(since) => return Ok(files.confirm_pause(since).is_ok()),
             Record::Resolution { resolution, is_new_skip, ends_pause } => {
                 if resolution.skip {
@@ -534,6 +539,7 @@ impl World {
             Report::PeerExcluded { .. } => "old-release-excluded",
             Report::EntrySkipped(_) => "entry-skipped",
             Report::ApplyResumed(_) => "apply-resumed",
+            Report::PanickedAlone { .. } => "panicked-alone",
             Report::SiteSwitchDone(_) => "site-switched",
             Report::IntakeSlowed { .. } => "intake-slowed",
             Report::ClusterStopFailed { .. } => "group-not-stopped",

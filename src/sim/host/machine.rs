@@ -617,7 +617,7 @@ impl Machine {
             self.bring_up(plan, &recovered, wake_flag.as_ref())?;
         let record = |entry| unapplied.record(entry).expect("the files are in memory");
         if let Some(entry) = state.service().met_poison().filter(|_| !self.is_fixed) {
-            record(entry);
+            self.poison.record_panic(&unapplied, entry);
             self.panicked = Some(entry);
             let (action, error) = ("replaying".to_owned(), std::io::Error::other("a panic"));
             return Err(RecoveryError::Io { action, error });
@@ -626,6 +626,7 @@ impl Machine {
         let own = NodeId(self.node as u16);
         let skipped = Arc::new(Mutex::new(state.skipped_mut().clone()));
         let pause = pause.map(|pause| (pause, record(pause.entry)));
+        state.panics.are_caught = true;
         let (fix, fix_link) = FixCopy::new(&mut state).unzip();
         let replayed =
             ReplayedState { state, applied: Applied(replayed.at.before.position), pause };

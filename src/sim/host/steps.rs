@@ -56,8 +56,10 @@ impl World {
         let (now, at) = (self.now, self.machines[node].clock.local(self.now));
         let applied = self.begin_timed_cycle(node);
         self.begin_reported_cycle(node, at)?;
-        let process = self.process(node);
-        let work = process.core.step(Now { at, time: process.clock_guard.time(now) });
+        let machine = &mut self.machines[node];
+        let process = machine.process.as_mut().expect("it runs");
+        let step = || process.core.step(Now { at, time: process.clock_guard.time(now) });
+        let work = machine.poison.in_core(machine.is_fixed, step);
         slow_commands::stop_clock();
         // A panic ends the process before anything of this step leaves it.
         if let Some(entry) = process.core.state().service().met_poison()

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use crate::campaigns::skipping::Poison;
+use crate::campaigns::skipping::{POISON_TEXT, Poison};
 use crate::features::Feature;
 use crate::workload::counterparties::Counterparties;
 use crate::workload::requests::Question;
@@ -293,6 +293,12 @@ impl Service for Ledger {
         }
         crate::faults::slow_commands::spend(number);
         if self.poison.is(self.entries.len(), number) {
+            if self.poison.unwinds() {
+                // Nothing of this may remain.
+                self.entries.push(number);
+                let _ = context.publish(Self::ALL, b"before a panic");
+                std::panic::resume_unwind(Box::new(POISON_TEXT));
+            }
             self.met_poison = current_entry::get();
         }
         reply.write(&(self.entries.len() as u64).to_le_bytes())?;

@@ -77,6 +77,8 @@ pub const STATES: &[&str] = &[
     "group-not-stopped",
     "entry-skipped",
     "skip-refused",
+    "panicked-alone",
+    "skipped-by-itself",
     "restored-over-skip",
     "apply-resumed",
     "intake-slowed",

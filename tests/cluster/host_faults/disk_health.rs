@@ -8,7 +8,12 @@ use crate::group::polling::wait;
 use crate::group::{Group, SMALL, out, quorate};
 use crate::host_faults::support::{Mount, assert_serves, run, with_private_mounts};
 
-const SMALL_DISK: &[&str] = &["disk.low_bytes=2MiB", "disk.full_bytes=256KiB", "threads.idle=park"];
+const SMALL_DISK: &[&str] = &[
+    "disk.low_bytes=2MiB",
+    "disk.full_bytes=256KiB",
+    "disk.allow_tmpfs=true",
+    "threads.idle=park",
+];
 
 fn synced(group: &Group) -> String {
     out(&group.run(0, "health", &["--synced"]))

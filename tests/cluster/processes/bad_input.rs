@@ -383,7 +383,7 @@ fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space() {
     if !crate::programs::installed("mount") {
         return;
     }
-    let last_byte = &["disk.low_bytes=0", "disk.full_bytes=0"][..];
+    let last_byte = &["disk.low_bytes=0", "disk.full_bytes=0", "disk.allow_tmpfs=true"][..];
     let mut group = Group::found(3, "echo", &[SMALL, last_byte].concat());
     let Some(_mount) = Mount::new(group.data(0), 8 << 20) else {
         println!("SKIPPED: mounting a small disk needs a privilege");

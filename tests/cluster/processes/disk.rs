@@ -23,6 +23,7 @@ const FILLER: &str = "filler";
 const SETTINGS: &[&str] = &[
     "disk.low_bytes=2097152",
     "disk.full_bytes=524288",
+    "disk.allow_tmpfs=true",
     "snapshot.interval_bytes=0",
     "timing.leader_timeout_ms=1000",
     "timing.session_timeout_min_ms=2000",

@@ -206,7 +206,17 @@ fn the_program_asks_one_node_and_ends_with_1_where_that_refuses() {
     let (code, text, _) = query(&group, &["--within-ms", "1", "--wait-ms", "50"]);
     assert_eq!(code, Some(1));
     assert!(text.starts_with("too-stale: ") && text.contains("(TOO_STALE)"), "{text}");
-    assert_eq!(query(&group, &[]).0, Some(0), "however old");
+    let (code, _, told) = query(&group, &[]);
+    assert!(code == Some(1) && told.contains("--stale"), "{told}");
+    assert_eq!(query(&group, &["--stale"]).0, Some(0), "however old");
+    group.wait_until("the node has lost its leader", |statuses| statuses[0]["stale"].is_string());
+    for listing in ["identity", "names", "location"] {
+        let listed = group.run(other, listing, &["list"]);
+        assert!(
+            listed.status.code() == Some(1) && err(&listed).contains("may be stale"),
+            "{listed:?}"
+        );
+    }
     let done = group.run(0, "query", &["--input", line.to_str().unwrap(), "--node", "9"]);
     assert_eq!((done.status.code(), err(&done).contains("node 9 is not on")), (Some(2), true));
     let gone = last.to_string();

@@ -49,6 +49,7 @@ fn settings(folder: &Path, ports: &Ports, set: &[Pair<'_>]) -> Settings {
         ("group.window_bytes", "65536"),
         ("group.segment_bytes", "131072"),
         ("transport.client_pool_bytes", "8 MiB"),
+        ("node.bootstrap", "true"),
     ];
     let layers =
         small.iter().chain(set).fold(layers, |layers, (key, value)| layers.set(key, value));
@@ -547,9 +548,9 @@ fn a_stranger_among_blank_nodes_keeps_the_group_from_being_founded() {
     let mut group = Group::found(3, "echo", &[SMALL, BRISK].concat());
     group.start_node(0);
     group.start_node(1);
-    group.start_node_with(2, &["group.durability.follower=memory"]);
+    group.start_node_with(2, &["group.durability.leader=memory"]);
     for node in 0..3 {
-        wait_refused(&group, node, "group.durability.follower");
+        wait_refused(&group, node, "group.durability.leader");
     }
     std::thread::sleep(Duration::from_millis(200));
     assert!((0..3).all(|node| group.events_with(node, "Q-1113") == 0));

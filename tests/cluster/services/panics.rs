@@ -127,10 +127,11 @@ fn expected(caller: &Caller) -> Vec<u8> {
 }
 
 #[test]
-fn skipping_a_poison_command_keeps_all_other_entries() {
+fn setting_node_skip_panics() {
     crate::group::allow_forked_histories();
     crate::group::allow_errors!(NODE_STOPPED, SERVICE_PANICKED);
-    let mut group = Group::found(3, "echo", &[SMALL, TRIMMED].concat());
+    let mut group =
+        Group::found(3, "echo", &[SMALL, TRIMMED, &["node.skip_panics=false"]].concat());
     start_fragile(&mut group, 0..3);
     let first = leader(&mut group);
     let mut caller = group.client("test");
@@ -230,6 +231,30 @@ fn skipping_a_poison_command_keeps_all_other_entries() {
     assert_eq!(seen(&mut caller), expected(&caller));
     let statuses = group.settle();
     assert!(statuses.iter().all(|status| status["state_hash"] == statuses[0]["state_hash"]));
+}
+
+#[test]
+fn raw_service_skips_a_poison_command_after_its_restart() {
+    crate::group::allow_errors!(NODE_STOPPED, SERVICE_PANICKED);
+    let mut group = Group::found(1, "echo", TRIMMED);
+    start_fragile(&mut group, [0]);
+    let mut caller = group.client("test");
+    caller.call(b"earlier");
+    let poison = caller.send(POISON);
+    let later = caller.send(b"later");
+    assert_eq!(group.wait_end(0).code(), Some(3));
+    start_fragile(&mut group, [0]);
+    caller.drain();
+    assert_eq!(caller.done[&poison].outcome, Outcome::Rejected { code: Rejection::SKIPPED.0 });
+    assert_eq!(caller.done[&later].outcome, Outcome::Applied);
+    assert_eq!(seen(&mut caller), expected(&caller));
+    assert_eq!(group.status(0).unwrap()["last_panic"]["message"], "poisoned");
+    let entry = panics(&group, 0)[0]["entry"].to_string();
+    let trace = out(&group.run(0, "log", &["trace", "--entry", &entry]));
+    assert!(
+        trace.lines().any(|line| line.starts_with("panic") && line.contains("poisoned")),
+        "{trace}"
+    );
 }
 
 #[test]

@@ -116,17 +116,17 @@ impl Service for Build {
     }
 }
 
-fn found(nodes: u16) -> Group {
+pub(super) fn found(nodes: u16) -> Group {
     Group::found(nodes, "echo", &[SMALL, STEADY].concat())
 }
 
-fn open(group: &Group, node: usize, build: Factory) -> Result<Engine, String> {
+pub(super) fn open(group: &Group, node: usize, build: Factory) -> Result<Engine, String> {
     let builder = Engine::node_of(ConfigBuilder::new().file(&group.nodes[node].file));
     let builder = builder.set("node.hot_dir", group.hot(node).to_str().unwrap());
     builder.open(Build(build(), build)).map_err(|error| error.to_string())
 }
 
-fn connect<M: 'static>(group: &Group) -> Result<Client<M>, ClientError> {
+pub(super) fn connect<M: 'static>(group: &Group) -> Result<Client<M>, ClientError> {
     let mut config = ClientConfig::of(&group.nodes[0].settings);
     config.timeout = PATIENCE;
     Client::connect_with(config).wait()
@@ -142,7 +142,12 @@ fn send(group: &Group, side: &extended::Side) -> usize {
 
 /// The node did not start, or stops, and names the change.
 #[track_caller]
-fn assert_refused(group: &Group, node: usize, opened: Result<Engine, String>, change: &str) {
+pub(super) fn assert_refused(
+    group: &Group,
+    node: usize,
+    opened: Result<Engine, String>,
+    change: &str,
+) {
     match opened {
         Ok(engine) => wait("the node stops", || engine.is_ended()),
         Err(error) => assert!(error.contains(change), "{error}"),
@@ -153,7 +158,7 @@ fn assert_refused(group: &Group, node: usize, opened: Result<Engine, String>, ch
     assert_eq!(group.events_with(node, "Q-1131"), 0, "a snapshot was quarantined: {events}");
 }
 
-fn log(group: &Group, subcommand: &str, args: &[&str]) -> String {
+pub(super) fn log(group: &Group, subcommand: &str, args: &[&str]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
     out(&command.arg(subcommand).arg(group.data(0)).args(args).output().unwrap())
 }

@@ -77,7 +77,7 @@ fn held_names_stop_their_clients_until_an_operator_keeps_or_ends_them() {
     assert_eq!(open(&group, "user-1").unwrap().1.last_applied.0, 0);
 
     assert_has(
-        &run(&group, "identity revoke alice", 0),
+        &run(&group, "identity revoke --forget-names alice", 0),
         "1 session name of alice will start again at 0",
     );
     assert_has(&run(&group, "set expired_names forget", 0), "expired_names forget");
@@ -87,7 +87,7 @@ fn held_names_stop_their_clients_until_an_operator_keeps_or_ends_them() {
 
 #[test]
 fn hold_that_comes_too_late_fails_and_the_journal_can_still_continue() {
-    const REPLACE: &str = "identity issue --replace --dir DIR alice";
+    const REPLACE: &str = "identity issue --replace --forget-names --dir DIR alice";
     const HOLD: &str = "identity issue --replace --hold-names --dir DIR alice";
 
     let group = Group::start(1, "echo", &[]);
@@ -98,7 +98,7 @@ fn hold_that_comes_too_late_fails_and_the_journal_can_still_continue() {
     let credential = || std::fs::read(group.path().join("alice.credential")).unwrap();
     open(&group, "journal").unwrap().0.execute(b"order").wait().unwrap();
 
-    for unheld in ["identity revoke alice", REPLACE] {
+    for unheld in ["identity revoke --forget-names alice", REPLACE] {
         run(&group, unheld, 0);
         let before = credential();
         assert_has(&run(&group, HOLD, 1), "cannot hold 1 session name of alice");
@@ -118,6 +118,39 @@ fn hold_that_comes_too_late_fails_and_the_journal_can_still_continue() {
     run(&group, "identity revoke --hold-names alice", 0);
     run(&group, HOLD, 0);
     for name in ["journal", "next"] {
+        assert_has(&open(&group, name).unwrap_err().to_string(), "quorate names keep");
+    }
+}
+
+#[test]
+fn renewed_credential_continues_its_names_and_a_revoked_one_holds_them() {
+    const RENEW: &str = "identity issue --replace --dir DIR alice";
+
+    let mut group = Group::start(1, "echo", &[]);
+    let mut command = crate::group::quorate();
+    command.args(["config", "client", "--identity", "alice", "--dir"]).arg(group.path());
+    let written = command.arg("--config").arg(&group.nodes[0].file).output().unwrap();
+    assert!(written.status.success(), "{written:?}");
+    for (renewals, name) in ["old", "carried", "finished"].into_iter().enumerate() {
+        let (client, takeover) = open(&group, name).unwrap();
+        assert_eq!(takeover.last_applied.0, 0);
+        (0..=renewals).for_each(|_| _ = client.execute(b"order").wait().unwrap());
+        assert!(!run(&group, RENEW, 0).contains("quorate names"));
+    }
+    group.take_snapshots();
+    group.stop(0);
+    group.start_node(0);
+    assert_eq!(open(&group, "old").unwrap().1.last_applied.0, 1);
+    let gateway = SharedGateway::new(&config(&group)).unwrap();
+    let carried: (Client, _) = gateway.open_session(config(&group), "carried").wait().unwrap();
+    assert_eq!(carried.1.last_applied.0, 2);
+    assert_eq!(run(&group, "names list", 0).matches("renewed").count(), 1);
+    assert_eq!(group.status(0).unwrap()["session_names"]["suspended"], 0);
+    assert_eq!(group.events_with(0, "Q-1346") + group.events_with(0, "Q-1347"), 0);
+
+    assert_has(&run(&group, "identity revoke alice", 0), "3 suspended session names");
+    run(&group, RENEW, 0);
+    for name in ["old", "finished", "new"] {
         assert_has(&open(&group, name).unwrap_err().to_string(), "quorate names keep");
     }
 }

@@ -139,7 +139,7 @@ impl Fixture {
     /// Checks the versions of a new state image and backup manifest, before and after finalizing.
     fn assert_formats_stay_until_finalized(mut self) {
         let (image, format) = if self.feature_level == 9 { (14, 8) } else { (15, 9) };
-        for (name, image, format) in [("before", image, format), ("after", 15, 9)] {
+        for (name, image, format) in [("before", image, format), ("after", 16, 10)] {
             self.stdout("snapshot --config node-0.toml");
             self.stdout(&format!("backup --config node-0.toml --to {name}"));
             assert_eq!(self.image_versions(name).last(), Some(&image));

@@ -16,7 +16,7 @@ fn check_echo_at_each_stage(check: impl Fn(&Fixture)) {
         }
         if steps.contains(&"snapshot") {
             fixture.group.stop(0);
-            assert_eq!(fixture.image_versions("node-0"), [11, 15]);
+            assert_eq!(fixture.image_versions("node-0"), [11, 16]);
             fixture.group.start_node(0);
         }
         check(&fixture);

@@ -23,7 +23,7 @@ fn check_before_and_after_finalizing(name: &str, check: impl Fn(&Fixture)) {
             );
             fixture.stdout("snapshot --config node-0.toml");
             fixture.group.stop(0);
-            assert_eq!(fixture.image_versions("node-0"), [12, 15]);
+            assert_eq!(fixture.image_versions("node-0"), [12, 16]);
             fixture.group.start_node(0);
         }
         check(&fixture);

@@ -37,7 +37,7 @@ cp drivers.toml cluster/
 quorate health --wait 60
 quorate cert location london --to london; chown -R ann london
 END
-location edit london --timeout 10s
+location edit london --timeout 10s --profile seed
 location system create room --location london
 location module create lamp --system room --driver lamp
 scp -rp db-4.example.com:london .

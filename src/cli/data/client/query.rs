@@ -22,11 +22,10 @@ use crate::codec::Codec;
 use crate::failure::{Failure, Outcome};
 use crate::program::Program;
 
-/// Query one node's local state and print the answers
+/// Query a node and print the answers
 ///
-/// Each input line is one query. Any node can answer, so an answer may be stale unless you set --within-ms or --at-least. To
-/// query the leader, use `quorate send --query`. With --credential this command does the same, because
-/// only a session can be authenticated.
+/// Each input line is one query. Any node can answer. It first confirms with the leader that its state is current, unless
+/// you set --within-ms or --stale. With --credential the leader answers, because only a session can be authenticated.
 ///
 /// Exit code 1 if the node refused a query, 2 if the input is invalid, 3 if the node did not answer.
 #[derive(clap::Args)]
@@ -38,9 +37,12 @@ pub struct Args {
     /// Ask this node [default: the configured node; with --client, any]
     #[arg(long, value_name = "ID", conflicts_with = "credential")]
     node: Option<u16>,
-    /// Limit the staleness of an answer; 0 gives a linearizable read [default: no limit]
-    #[arg(long, value_name = "MILLISECONDS", value_parser = units::milliseconds)]
-    within_ms: Option<u64>,
+    /// Accept an answer that is this old; 0 gives a linearizable read
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 0, value_parser = units::milliseconds)]
+    within_ms: u64,
+    /// Accept an answer of any age, also from a node without a leader
+    #[arg(long, conflicts_with = "within_ms")]
+    stale: bool,
     /// Require that the node has applied this log entry
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with = "credential")]
     at_least: u64,
@@ -57,7 +59,11 @@ impl Args {
     fn demand(&self) -> ReadConsistency {
         let ns = |ms: u64| ms.saturating_mul(Nanos::MILLISECOND);
         ReadConsistency {
-            within_ns: self.within_ms.map_or(ReadConsistency::default().within_ns, ns),
+            within_ns: if self.stale {
+                ReadConsistency::default().within_ns
+            } else {
+                ns(self.within_ms)
+            },
             at_least: Sequence(self.at_least),
             wait_ns: ns(self.wait_ms),
         }
@@ -140,6 +146,11 @@ pub fn run(args: Args, program: &dyn Program) -> Outcome {
                 Ok(read) => print(out, kind, number, &read, args.json)?,
                 Err(ReadError::Unanswered(outcome, lag)) => {
                     code = code.max(code_of(outcome));
+                    if outcome == ReadOutcome::TooStale {
+                        complain(&format!(
+                            "{name}: line {number}: the node cannot confirm its state; --stale accepts an old answer"
+                        ));
+                    }
                     refused(out, kind, number, outcome, &payload, lag, args.json)?;
                     if let Some(cause) =
                         reader.diagnosis().filter(|_| outcome == ReadOutcome::Silent)
@@ -156,7 +167,7 @@ pub fn run(args: Args, program: &dyn Program) -> Outcome {
     }))
 }
 
-/// Asks the nodes in turn until one has not failed. That node is first afterwards.
+/// Asks the nodes in turn until one has not failed and is current enough. That node is first afterwards.
 fn ask(
     reader: &mut UdpReader,
     nodes: &mut [NodeId],
@@ -166,7 +177,9 @@ fn ask(
 ) -> Result<Read, ReadError> {
     for _ in 1..nodes.len() {
         match reader.ask_with_payload(nodes[0], query, demand, payload) {
-            Err(ReadError::Unanswered(outcome, _)) if code_of(outcome) == EXIT_FAILURE => {
+            Err(ReadError::Unanswered(outcome, _))
+                if code_of(outcome) == EXIT_FAILURE || outcome == ReadOutcome::TooStale =>
+            {
                 nodes.rotate_left(1);
             }
             read => return read,

@@ -297,7 +297,10 @@ fn known_setting(key: SettingKey, value: u64, payload: &[u8], who: &[u8]) -> Opt
         SettingKey::ServiceVersion => with_operator(pair(SERVICE_VERSION_NAME, json!(value)), who),
         SettingKey::Skip | SettingKey::Resume => {
             let Resolution { entry, skip } = Resolution::of_setting(payload)?;
-            decided(if skip { "skip" } else { "resume" }, entry.to_string(), Who::new(who))
+            let mut fields =
+                decided(if skip { "skip" } else { "resume" }, entry.to_string(), Who::new(who));
+            fields.extend(Resolution::cause(payload).map(|cause| ("panic", json!(cause.as_str()))));
+            fields
         }
         SettingKey::FeatureLevel => pair("feature-level", json!(value)),
         SettingKey::Issue | SettingKey::Revoke | SettingKey::Grant | SettingKey::Withdraw => {

@@ -11,6 +11,7 @@ use quorate_sdk::config::{Settings, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
+use quorate_runtime::node::{UNCHECKED_OVERFLOW, wraps_in_silence};
 use quorate_sdk::config::durability::FOLLOWER_LEVEL;
 
 /// What a program would run with a configuration.
@@ -23,6 +24,9 @@ pub(crate) struct Description {
     keys: BTreeMap<String, String>,
     /// The room for each limit.
     room: BTreeMap<String, u64>,
+    /// Its service was built without overflow checks.
+    #[serde(default)]
+    wraps_in_silence: bool,
     /// Always true. A node of release 0.1.8 reads it from its next program.
     #[serde(skip_deserializing)]
     keeps_builds: bool,
@@ -46,6 +50,7 @@ impl Description {
             feature_level: NEWEST_LEVEL,
             keys: fixed_keys(settings),
             room,
+            wraps_in_silence: wraps_in_silence(service),
             keeps_builds: true,
         }
     }
@@ -70,6 +75,9 @@ impl Description {
             ));
         }
         check_level(self.feature_level, running)?;
+        if self.wraps_in_silence && status.counter("unchecked_overflow") == 0 {
+            return Err(UNCHECKED_OVERFLOW.to_owned());
+        }
         for (key, before) in keys {
             let is_overridden = (key.starts_with("members.") && running.has_logged_members)
                 || (key.starts_with("group.durability.")

@@ -249,6 +249,12 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
     if let Some(entry) = &status.paused_before {
         line(out, "paused_before", &format!("entry {entry} (Q-1271)"))?;
     }
+    if status.skipped_entries > 0 {
+        line(out, "skipped_entries", &status.skipped_entries.to_string())?;
+    }
+    if let Some(last) = &status.last_panic {
+        line(out, "last_panic", &format!("entry {}: {} (Q-1270)", last.entry, last.message))?;
+    }
     if let Some(all) = &status.subscribers {
         line(out, "subscribers", &format!("{} ({} not reading)", all.connected, all.stalled))?;
     }

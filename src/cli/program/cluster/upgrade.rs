@@ -84,7 +84,7 @@ fn warn_of_inherited_names(deadline: &Deadline) {
     }
     if unowned > 0 {
         complain(&format!(
-            "warning: the owner of {} is unknown; --hold-names protects such a name only once \
+            "warning: the owner of {} is unknown; a new credential keeps such a name only once \
              its client has opened it again. See `quorate names list`",
             counted(unowned, "session name")
         ));

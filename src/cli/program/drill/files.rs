@@ -36,7 +36,7 @@ const DEFAULTS: [(&str, &str); 4] = [
 
 /// The beginnings of the keys that a drill takes from a configuration. None of them names a path or
 /// an address, and a key that a later release adds elsewhere is left out by default.
-const INHERITED: [&str; 9] = [
+const INHERITED: [&str; 10] = [
     "group.",
     "capacity.",
     "timing.",
@@ -46,6 +46,7 @@ const INHERITED: [&str; 9] = [
     "output.retention_",
     "transport.client_pool_bytes",
     "node.pack_runs",
+    "node.skip_panics",
 ];
 
 pub(super) type Pairs = Vec<(String, String)>;

@@ -25,6 +25,7 @@ use serde_json::{Map, Value, json};
 
 use super::openings::{openings, write_openings};
 use super::requests::{self, ModuleCommand, print_modules};
+use crate::currency::unless_stale;
 use crate::failure::{Failure, Outcome, with_output};
 
 /// The longest settings file, with its indentation, bytes.
@@ -197,7 +198,7 @@ struct LocationFields {
     /// Free-form description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Let the cluster take over when the edge stops responding [default: true]
+    /// Let the cluster take over when the edge stops responding [default: true once you give --profile or --guards]
     #[arg(long, value_name = "true|false")]
     failover: Option<bool>,
     /// Time without contact before the cluster takes over, from 10s to 24h [default: 20s]
@@ -400,7 +401,14 @@ pub(crate) fn run(args: &Args) -> Outcome {
         LocationAct::System(one) => act(&caller, one),
         LocationAct::Module(one) => act(&caller, one),
     };
-    match told {
+    let shows = matches!(
+        args.act,
+        LocationAct::List
+            | LocationAct::One(Act::Show { .. })
+            | LocationAct::System(Act::Show { .. })
+            | LocationAct::Module(Act::Show { .. })
+    );
+    let code = match told {
         Ok(told) => with_output(|out| {
             match &told {
                 _ if args.json => writeln!(out, "{}", escape::json(&told.to_string()))?,
@@ -418,7 +426,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Err(LocationError::Unanswered(error)) => {
             Err(Failure::failed(Unanswered::from(error).text(target.address())))
         }
-    }
+    }?;
+    if shows { unless_stale(target.admin(), code) } else { Ok(code) }
 }
 
 /// Returns one record. For a location, it adds the status of its edge and of its modules.

@@ -10,7 +10,7 @@ use quorate_admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
 };
 use quorate_admin::protocol::views::{Accepted, CounterStatus, Verbatim};
-use quorate_admin::protocol::{Hex, Owner, Request, Route};
+use quorate_admin::protocol::{Owner, Request, Route};
 use quorate_admin::terminal::table::print_table;
 use quorate_admin::terminal::with_stdout;
 use quorate_base::error::EXIT_DONE;
@@ -23,8 +23,10 @@ use quorate_sdk::security::key_file::write_secret;
 use serde_json::json;
 
 use super::names::advice::{check_hold, print_next_steps};
+use crate::currency::unless_stale;
 use crate::destination::check_writable;
 use crate::failure::{Failure, Outcome, print_line};
+use quorate_base::frame::levels::Capability;
 
 const WAIT_S: u64 = 10;
 const NO_KEYS: &str = "keys.file is not set: identities need a cluster with keys";
@@ -58,14 +60,17 @@ enum Action {
         /// Write the files to this directory
         #[arg(long, value_name = "DIRECTORY", default_value = ".", value_parser = directory())]
         dir: PathBuf,
-        /// Replace existing credentials and files; this ends their sessions and keeps their grants
+        /// Replace existing credentials and files; this ends their sessions, and keeps their grants and session names
         #[arg(long)]
         replace: bool,
-        /// Suspend the old credentials' session names until `quorate names` keeps or ends them
+        /// Suspend the old credentials' session names until `quorate names` keeps or ends them; use this after a leak
         #[arg(long, requires = "replace")]
         hold_names: bool,
+        /// Let the old credentials' session names start again at 0
+        #[arg(long, requires = "replace", conflicts_with = "hold_names")]
+        forget_names: bool,
     },
-    /// List the identities and their grants, as this node knows them
+    /// List the identities and their grants; exit with 1 if this node may be outdated
     List {
         /// Print one JSON object
         #[arg(long)]
@@ -76,9 +81,12 @@ enum Action {
         /// The identities
         #[arg(required = true, value_name = "NAME")]
         names: Vec<IdentityName>,
-        /// Suspend the credentials' session names until `quorate names` keeps or ends them
+        /// Fail if an earlier change has let session names start again at 0; the names are suspended in any case
         #[arg(long)]
         hold_names: bool,
+        /// Let the credentials' session names start again at 0, instead of suspending them
+        #[arg(long, conflicts_with = "hold_names")]
+        forget_names: bool,
     },
     /// Let an identity read the private streams of others, as a drop copy does
     Grant(Grants),
@@ -103,11 +111,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let node = target.admin();
     let deadline = &*deadline;
     let changed = match &args.action {
-        Action::List { json } => return list(node, *json),
+        Action::List { json } => return unless_stale(node, list(node, *json)?),
         Action::Issue { .. } if target.settings().is_some_and(|own| own.keys.file.is_none()) => {
             return Err(Failure::usage(NO_KEYS));
         }
-        Action::Issue { names, dir, replace, hold_names } => {
+        Action::Issue { names, dir, replace, hold_names, forget_names } => {
             let path = |name: &IdentityName| dir.join(format!("{name}.credential"));
             if let Some(taken) = names.iter().map(path).find(|path| !replace && path.exists()) {
                 let taken = escape::path(&taken);
@@ -120,17 +128,16 @@ pub(crate) fn run(args: &Args) -> Outcome {
             std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
             // The request ends the old credential before the new one is written.
             check_writable(dir).map_err(|error| Failure::file(dir, error))?;
-            let request = match (replace, hold_names) {
-                (false, _) => Request::Issue,
-                (true, false) => Request::Replace,
-                (true, true) => Request::ReplaceAndHold,
+            let how = match (replace, hold_names, forget_names) {
+                (false, ..) => Issuing::First,
+                (true, true, _) => Issuing::Hold,
+                (true, _, true) => Issuing::Forget,
+                (true, false, false) => Issuing::Renew,
             };
-            apply_all(node, deadline, names, |name| {
-                issue(node, deadline, request, *name, &path(name))
-            })
+            apply_all(node, deadline, names, |name| issue(node, deadline, how, *name, &path(name)))
         }
-        Action::Revoke { names, hold_names } => {
-            let request = if *hold_names { Request::RevokeAndHold } else { Request::Revoke };
+        Action::Revoke { names, hold_names, forget_names } => {
+            let request = if *forget_names { Request::Revoke } else { Request::RevokeAndHold };
             apply_all(node, deadline, names, |name| {
                 Pending::send(node, request(*name), *name, None, format!("revoked {name}"))
             })?;
@@ -161,8 +168,8 @@ pub(crate) fn issue_one(
     let deadline = Deadline::new(socket, Duration::from_secs(WAIT_S));
     let node = Admin(&deadline);
     wait_for_first_entry(node, &deadline)?;
-    let request = if replace { Request::Replace } else { Request::Issue };
-    issue(node, &deadline, request, name, path)?.wait(node, &deadline).inspect_err(|_| {
+    let how = if replace { Issuing::Renew } else { Issuing::First };
+    issue(node, &deadline, how, name, path)?.wait(node, &deadline).inspect_err(|_| {
         let _ = std::fs::remove_file(path); // a later run must not take it for a valid one
     })?;
     if replace {
@@ -171,14 +178,33 @@ pub(crate) fn issue_one(
     Ok(())
 }
 
+/// What a new credential does with the session names of the one that it replaces.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Issuing {
+    /// It replaces none.
+    First,
+    /// They continue by themselves, or are held where the cluster cannot do that.
+    Renew,
+    Hold,
+    Forget,
+}
+
 fn issue(
     node: Admin<'_>,
     deadline: &Deadline,
-    request: fn(IdentityName, Hex, Hex) -> Request,
+    how: Issuing,
     name: IdentityName,
     path: &std::path::Path,
 ) -> Result<Pending, Failure> {
-    let DerivedCredential { id, key, file } = node.ask(&Request::DeriveCredential(name))?;
+    let renews = how == Issuing::Renew
+        && feature_level(node)?.is_some_and(|level| Capability::RenewedNames.is_enabled_at(level));
+    let derive = if renews { Request::DeriveRenewal } else { Request::DeriveCredential };
+    let request = match how {
+        Issuing::First => Request::Issue,
+        Issuing::Renew | Issuing::Hold => Request::ReplaceAndHold,
+        Issuing::Forget => Request::Replace,
+    };
+    let DerivedCredential { id, key, file } = node.ask(&derive(name))?;
     let done = format!("issued {name}: {}", escape::path(path));
     let pending = Pending::send(node, request(name, id, key), name, None, done)?;
     // The wait is for the cluster. Syncing many files on a busy disk would use it up.
@@ -235,14 +261,16 @@ fn apply_all<T: Ord>(
 /// After the deadline, the leader's refusal gives the reason.
 fn wait_for_first_entry(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {
-        let status =
-            node.reply::<CounterStatus>(&Request::Status, Route::Direct)?.unwrap_or_default();
-        let level = status.counters.feature_level;
-        if level.is_none_or(|level| level > 0) || deadline.has_passed() {
+        if feature_level(node)?.is_none_or(|level| level > 0) || deadline.has_passed() {
             return Ok(());
         }
         sleep(10 * POLL_INTERVAL);
     }
+}
+
+fn feature_level(node: Admin<'_>) -> Result<Option<u64>, Failure> {
+    let status = node.reply::<CounterStatus>(&Request::Status, Route::Direct)?;
+    Ok(status.unwrap_or_default().counters.feature_level)
 }
 
 /// A change that the leader has accepted.

@@ -110,6 +110,12 @@ capabilities! {
     RollbackWatch = 11;
     /// Members tell each other how far the readers of all streams have come.
     SharedReaders = 11;
+    /// The cluster skips a command on which every member panics, and bars a client that keeps causing that.
+    AutomaticSkips = 11;
+    /// A build is refused if its arithmetic wraps in a new cluster, or if it adds a type that a restart changes.
+    SafeBuilds = 11;
+    /// A session name continues by itself under a renewed credential.
+    RenewedNames = 11;
 }
 
 impl Capability {

@@ -148,3 +148,14 @@ impl SessionCredential {
         Some((IdentityName::from_bytes(found.name)?, found.id.get()))
     }
 }
+/// What the id of a credential shares with the ids of its renewals.
+#[must_use]
+pub const fn lineage_of(id: u64) -> u64 {
+    id >> 32
+}
+
+/// An id that renews the credential `id`. It differs from that.
+#[must_use]
+pub fn renewed_id(id: u64, random: u32) -> u64 {
+    id ^ u64::from(random.max(1))
+}

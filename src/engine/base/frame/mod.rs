@@ -36,6 +36,7 @@ pub mod names;
 #[doc(hidden)]
 pub mod order;
 pub mod output;
+pub mod panic_text;
 pub mod payload;
 pub mod run;
 pub mod schema;

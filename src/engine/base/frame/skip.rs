@@ -6,6 +6,8 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use super::controls::Who;
 use super::entry_id::EntryId;
 use super::fix_operation::Operation;
+use super::levels::Capability;
+use super::panic_text::PanicText;
 use super::payload::GroupSetting;
 use super::setting_key::SettingKey;
 use super::{FrameHeader, Kind};
@@ -16,8 +18,16 @@ use crate::types::{Chain, Position, Sequence};
 const SETTING_SKIP: u32 = SettingKey::Skip.number();
 /// The [`GroupSetting::key`] of a resume record.
 const SETTING_RESUME: u32 = SettingKey::Resume.number();
-/// The most entries that a group can skip: control datagrams carry the count in seven bits.
-pub const SKIPPED_MAX: usize = 127;
+/// The most entries that a cluster can skip.
+pub const SKIPPED_MAX: usize = 1 << 20;
+/// The same while members may run a release that counts them in seven bits.
+pub const FEW_SKIPPED_MAX: usize = 127;
+
+/// The most entries that a cluster at this feature level can skip.
+#[must_use]
+pub const fn skipped_max(level: u64) -> usize {
+    if Capability::AutomaticSkips.is_enabled_at(level) { SKIPPED_MAX } else { FEW_SKIPPED_MAX }
+}
 
 /// Ends the pause before an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -28,7 +38,7 @@ pub struct Resolution {
     pub skip: bool,
 }
 
-/// The payload of a [`Resolution`]. It begins like every other setting.
+/// The payload of a [`Resolution`]. It begins like every other setting. A [`PanicText`] may follow.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Payload {
@@ -58,6 +68,13 @@ impl Resolution {
         let key = setting.key.get();
         matches!(key, SETTING_SKIP | SETTING_RESUME)
             .then_some(Self { entry, skip: key == SETTING_SKIP })
+    }
+
+    /// The message of the panic in a resolution's payload. An operator's record has none.
+    #[must_use]
+    pub fn cause(payload: &[u8]) -> Option<PanicText> {
+        let text = payload.get(size_of::<Payload>()..).filter(|text| !text.is_empty())?;
+        Some(PanicText::new(&String::from_utf8_lossy(text)))
     }
 
     /// A copy of a resolution's payload, for a log in which the entry has another checksum.
@@ -92,39 +109,47 @@ pub fn is_skippable(kind: Kind, payload: &[u8]) -> bool {
         || kind == Kind::EventCursor && super::payload::call_result(payload).is_some()
 }
 
-/// The entries that committed skip records name. Only its creation allocates.
+/// The entries that committed skip records name. It allocates again only beyond [`FEW_SKIPPED_MAX`].
 #[derive(Clone, Debug)]
 pub struct Skipped {
-    entries: Box<[EntryId]>,
-    count: usize,
+    /// Sorted by sequence number.
+    entries: Vec<EntryId>,
     newest: Sequence,
 }
 
 impl Default for Skipped {
     fn default() -> Self {
-        Self {
-            entries: vec![EntryId::default(); SKIPPED_MAX].into(),
-            count: 0,
-            newest: Sequence(0),
-        }
+        Self { entries: Vec::with_capacity(FEW_SKIPPED_MAX), newest: Sequence(0) }
     }
 }
 
 impl Skipped {
-    /// All of them.
+    /// All of them, oldest first.
     #[must_use]
     pub fn entries(&self) -> &[EntryId] {
-        &self.entries[..self.count]
+        &self.entries
+    }
+
+    #[must_use]
+    pub fn contains(&self, entry: EntryId) -> bool {
+        self.within(entry.sequence, entry.sequence).contains(&entry)
     }
 
     /// Returns whether the entry was added: it is new, and there is room.
     pub fn insert(&mut self, entry: EntryId) -> bool {
-        let added = self.count < SKIPPED_MAX && !self.entries().contains(&entry);
+        let added = self.entries.len() < SKIPPED_MAX && !self.contains(entry);
         if added {
-            self.entries[self.count] = entry;
-            (self.count, self.newest) = (self.count + 1, self.newest.max(entry.sequence));
+            let place = self.entries.partition_point(|it| it.sequence <= entry.sequence);
+            self.entries.insert(place, entry);
+            self.newest = self.newest.max(entry.sequence);
         }
         added
+    }
+
+    #[cold]
+    fn within(&self, first: Sequence, last: Sequence) -> &[EntryId] {
+        let from = &self.entries[self.entries.partition_point(|it| it.sequence < first)..];
+        &from[..from.partition_point(|it| it.sequence <= last)]
     }
 
     /// Adds the entry that this frame skips, if it is a skip record.
@@ -134,19 +159,19 @@ impl Skipped {
         }
     }
 
-    /// Whether an entry of the frame with this checksum may be skipped.
+    /// Whether `next`, or a later entry of the same frame, is skipped.
     #[inline]
     #[must_use]
-    pub fn touches(&self, checksum: Chain) -> bool {
-        self.entries().iter().any(|entry| entry.checksum == checksum)
+    pub fn touches(&self, next: Sequence, frame: &FrameHeader) -> bool {
+        next <= self.newest
+            && self.within(next, frame.sequence()).iter().any(|it| it.checksum == frame.chain())
     }
 
     /// Whether the entry with this header is skipped. The checksum implies the position.
     #[inline]
     #[must_use]
     pub fn covers(&self, header: &FrameHeader) -> bool {
-        header.sequence() <= self.newest
-            && self.entries().iter().any(|entry| *entry == EntryId::of(entry.position, header))
+        self.touches(header.sequence(), header)
     }
 }
 
@@ -163,5 +188,32 @@ mod tests {
             assert_eq!(Who::new(&payload[size_of::<GroupSetting>()..]).bytes(), b"alice");
             assert_eq!(Resolution::of_setting(&payload[..payload.len() - 1]), None);
         }
+    }
+
+    #[test]
+    fn cause_follows_the_resolution() {
+        let record = Resolution { entry: EntryId::default(), skip: true };
+        let bare = record.payload(Who::default());
+        let payload = [&bare[..], b"too large"].concat();
+        assert_eq!(Resolution::of_setting(&payload), Some(record));
+        assert_eq!(Resolution::cause(&payload), Some(PanicText::new("too large")));
+        assert_eq!(Resolution::cause(&bare), None);
+    }
+
+    #[test]
+    fn entries_are_found_in_whichever_order_they_were_added() {
+        let entry = |sequence, checksum| EntryId {
+            sequence: Sequence(sequence),
+            position: Position(sequence * 64),
+            checksum: Chain(checksum),
+        };
+        let mut skipped = Skipped::default();
+        for sequence in (1..=1000).map(|it| it * 7 % 1009) {
+            assert!(skipped.insert(entry(sequence, 1)));
+            assert!(!skipped.insert(entry(sequence, 1)));
+        }
+        assert!(skipped.entries().is_sorted_by_key(|it| it.sequence));
+        assert!(skipped.contains(entry(7, 1)) && !skipped.contains(entry(7, 2)));
+        assert!(!skipped.contains(entry(1009, 1)));
     }
 }

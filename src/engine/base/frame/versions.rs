@@ -105,6 +105,9 @@ pub enum ApplyStop {
     /// A new cluster would store data that it cannot read.
     #[error("the service has types that can be written but not read: {0}. Change these types")]
     UnreadableTypes(&'static str),
+    /// The build would give wrong results in silence. The text says why, and what to change.
+    #[error("{0}")]
+    UnsafeBuild(&'static str),
     /// The log has raised a limit beyond this node's room.
     #[error(
         "the limit {name} is {limit} at entry {entry}, but this node has room for only {room}; {}",

@@ -388,6 +388,8 @@ shared_words! {
     leader_commit,
     /// Queries on which the service panicked. Metric: `quorate_query_panics_total` (core).
     query_panics,
+    /// 1 if the service was built without overflow checks, and does not wrap on purpose (control).
+    unchecked_overflow,
     /// Pending timers of the service. Metric: `quorate_timers_pending` (core).
     timers_pending,
     /// Timers that were rolled back. Metric: `quorate_timer_failures_total` (core); acquire/release.

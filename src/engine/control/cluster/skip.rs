@@ -7,18 +7,24 @@
 
 use zerocopy::{FromBytes, FromZeros};
 
+use crate::admission::Constant;
 use crate::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram};
 use quorate_base::frame::entry_id::EntryId;
-use quorate_base::frame::skip::SKIPPED_MAX;
+use quorate_base::frame::skip::FEW_SKIPPED_MAX;
 use quorate_base::limits::NODES_MAX;
+use quorate_base::types::Generation;
 use quorate_base::types::{Chain, GroupId, NodeId, Position, Sequence};
 
 const KIND_PAUSED: u8 = 15;
 const KIND_SKIPPED: u8 = 16;
+const KIND_APPLIED: u8 = 49;
 const FLAG_UNAPPLIED: u16 = 1;
 const FLAG_SKIPPABLE: u16 = 2;
+const FLAG_AUTOMATIC: u16 = 4;
 /// The top seven flag bits of all other kinds hold the number of skipped entries that the sender knows.
 const COUNT_SHIFT: u16 = 9;
+/// The rest of that number is in the upper half of this constant, whose value is a CRC-32C.
+const COUNT_WORD: usize = Constant::Service as usize;
 
 /// A paused member's report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +35,8 @@ pub struct PauseReport {
     pub(crate) skippable: bool,
     /// Its committed log has no resolution below this position; 0 until it has reached the entry.
     pub(crate) searched: Position,
+    /// It has paused by itself after a panic, and asks whether a member of this generation has applied the entry.
+    pub(crate) automatic: Option<Generation>,
 }
 
 /// The control messages about skipping.
@@ -37,6 +45,8 @@ pub enum SkipMessage {
     Paused(PauseReport),
     /// A committed record skips this entry.
     Skipped(EntryId),
+    /// The sender has applied this entry, so it can never be skipped.
+    Applied(EntryId),
 }
 
 impl SkipMessage {
@@ -46,9 +56,13 @@ impl SkipMessage {
         (wire.group, wire.node) = (group.0.into(), from.0.into());
         let (kind, entry) = match self {
             Self::Skipped(entry) => (KIND_SKIPPED, entry),
+            Self::Applied(entry) => (KIND_APPLIED, entry),
             Self::Paused(report) => {
                 let unapplied = u16::from(report.unapplied) * FLAG_UNAPPLIED;
-                wire.flags.set(unapplied + u16::from(report.skippable) * FLAG_SKIPPABLE);
+                let automatic = u16::from(report.automatic.is_some()) * FLAG_AUTOMATIC;
+                wire.flags
+                    .set(unapplied + automatic + u16::from(report.skippable) * FLAG_SKIPPABLE);
+                wire.generation.set(report.automatic.map_or(0, Generation::to_u64));
                 wire.round.set(report.searched.0);
                 (KIND_PAUSED, report.entry)
             }
@@ -70,11 +84,14 @@ impl SkipMessage {
         };
         let message = match wire.kind {
             KIND_SKIPPED => Self::Skipped(entry),
+            KIND_APPLIED => Self::Applied(entry),
             KIND_PAUSED => Self::Paused(PauseReport {
                 entry,
                 unapplied: wire.flags.get() & FLAG_UNAPPLIED != 0,
                 skippable: wire.flags.get() & FLAG_SKIPPABLE != 0,
                 searched: Position(wire.round.get()),
+                automatic: (wire.flags.get() & FLAG_AUTOMATIC != 0)
+                    .then(|| Generation::from_u64(wire.generation.get())),
             }),
             _ => return None,
         };
@@ -84,21 +101,23 @@ impl SkipMessage {
 
 /// Adds the number of skipped entries that the sender knows.
 pub(crate) fn with_skip_count(mut wire: ControlDatagram, count: usize) -> ControlDatagram {
-    wire.flags.set(wire.flags.get() | (count as u16) << COUNT_SHIFT);
+    wire.flags.set(wire.flags.get() | ((count & FEW_SKIPPED_MAX) as u16) << COUNT_SHIFT);
+    wire.constants[COUNT_WORD] |= ((count / (FEW_SKIPPED_MAX + 1)) as u64) << 32;
     wire
 }
 
-/// The number of skipped entries that the sender of a datagram knows.
-pub(crate) fn skip_count(bytes: &[u8]) -> usize {
-    let wire = ControlDatagram::ref_from_bytes(bytes);
-    wire.map_or(0, |wire| usize::from(wire.flags.get() >> COUNT_SHIFT))
+/// Removes the number of skipped entries that the sender of a datagram knows, and returns it.
+pub(crate) fn take_skip_count(wire: &mut ControlDatagram) -> usize {
+    let upper = wire.constants[COUNT_WORD].get() >> 32;
+    wire.constants[COUNT_WORD] &= u64::from(u32::MAX);
+    upper as usize * (FEW_SKIPPED_MAX + 1) + usize::from(wire.flags.get() >> COUNT_SHIFT)
 }
 
 /// Why an entry is not skipped, or a pause is not cancelled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum SkipRefusal {
-    #[error("the cluster has already skipped {SKIPPED_MAX} entries, which is the limit")]
-    Full,
+    #[error("the cluster has already skipped {0} entries, which is the limit")]
+    Full(usize),
     #[error(
         "node {0} has not reported a pause before this entry; stop it, run `quorate skip --pause` \
          for it, and start it"
@@ -150,17 +169,13 @@ impl PauseReports {
     }
 
     /// Whether the leader may append a skip record at `tail`. `members` has every voter and
-    /// observer, and `skipped` entries have been skipped before.
+    /// observer.
     pub(crate) fn allow(
         &self,
         entry: EntryId,
         tail: Position,
-        skipped: usize,
         members: &[NodeId],
     ) -> Result<(), SkipRefusal> {
-        if skipped >= SKIPPED_MAX {
-            return Err(SkipRefusal::Full);
-        }
         let check = |node: NodeId| {
             let report = self.0.get(usize::from(node.0)).copied().flatten();
             match report.filter(|report| report.entry == entry) {
@@ -188,8 +203,13 @@ mod tests {
     const ENTRY: EntryId =
         EntryId { sequence: Sequence(7), position: Position(640), checksum: Chain(9) };
     const TAIL: Position = Position(1024);
-    const GOOD: PauseReport =
-        PauseReport { entry: ENTRY, unapplied: true, skippable: true, searched: TAIL };
+    const GOOD: PauseReport = PauseReport {
+        entry: ENTRY,
+        unapplied: true,
+        skippable: true,
+        searched: TAIL,
+        automatic: None,
+    };
 
     #[test]
     fn entry_is_skipped_only_if_every_member_confirms_at_the_leaders_tail() {
@@ -198,7 +218,7 @@ mod tests {
         for node in [0, 1, 3] {
             reports.hear(NodeId(node), GOOD);
         }
-        assert_eq!(reports.allow(ENTRY, TAIL, 0, &members), Err(SkipRefusal::NotPaused(last)));
+        assert_eq!(reports.allow(ENTRY, TAIL, &members), Err(SkipRefusal::NotPaused(last)));
         let other = EntryId { checksum: Chain(8), ..ENTRY };
         for (report, expected) in [
             (PauseReport { entry: other, ..GOOD }, Err(SkipRefusal::NotPaused(last))),
@@ -210,16 +230,15 @@ mod tests {
             (GOOD, Ok(())),
         ] {
             reports.hear(last, report);
-            assert_eq!(reports.allow(ENTRY, TAIL, 0, &members), expected);
+            assert_eq!(reports.allow(ENTRY, TAIL, &members), expected);
         }
-        assert_eq!(reports.allow(ENTRY, TAIL, SKIPPED_MAX, &members), Err(SkipRefusal::Full));
     }
 
     #[test]
     fn final_refusal_is_named_before_one_that_may_pass() {
         let mut reports = PauseReports::default();
         reports.hear(NodeId(1), PauseReport { unapplied: false, ..GOOD });
-        let refusal = reports.allow(ENTRY, TAIL, 0, &[NodeId(0), NodeId(1)]);
+        let refusal = reports.allow(ENTRY, TAIL, &[NodeId(0), NodeId(1)]);
         assert_eq!(refusal, Err(SkipRefusal::MayHaveApplied(NodeId(1))));
     }
 
@@ -227,23 +246,32 @@ mod tests {
     fn member_that_is_not_paused_is_named_before_one_that_is_catching_up() {
         let mut reports = PauseReports::default();
         reports.hear(NodeId(0), PauseReport { searched: Position(992), ..GOOD });
-        let refusal = reports.allow(ENTRY, TAIL, 0, &[NodeId(0), NodeId(1)]);
+        let refusal = reports.allow(ENTRY, TAIL, &[NodeId(0), NodeId(1)]);
         assert_eq!(refusal, Err(SkipRefusal::NotPaused(NodeId(1))));
     }
 
     #[test]
     fn messages_round_trip_within_their_group() {
-        let unsure = PauseReport { unapplied: false, ..GOOD };
-        for message in
-            [SkipMessage::Paused(GOOD), SkipMessage::Paused(unsure), SkipMessage::Skipped(ENTRY)]
-        {
+        let unsure =
+            PauseReport { unapplied: false, automatic: Some(Generation::from_u64(77)), ..GOOD };
+        for message in [
+            SkipMessage::Paused(GOOD),
+            SkipMessage::Paused(unsure),
+            SkipMessage::Skipped(ENTRY),
+            SkipMessage::Applied(ENTRY),
+        ] {
             let wire = message.encode(GroupId(5), NodeId(2));
             assert_eq!(
                 SkipMessage::decode(wire.as_bytes(), GroupId(5)),
                 Some((NodeId(2), message))
             );
             assert_eq!(SkipMessage::decode(wire.as_bytes(), GroupId(6)), None);
-            assert_eq!(skip_count(with_skip_count(wire, SKIPPED_MAX).as_bytes()), SKIPPED_MAX);
+            for count in [0, 127, 128, 1 << 20] {
+                let mut counted = with_skip_count(wire, count);
+                assert_eq!(counted.constants == wire.constants, count <= 127);
+                assert_eq!(take_skip_count(&mut counted), count);
+                assert_eq!(counted.constants, wire.constants);
+            }
         }
     }
 }

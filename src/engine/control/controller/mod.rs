@@ -327,8 +327,12 @@ impl Controller {
 
     /// When to tick again.
     pub fn deadline(&self) -> Nanos {
-        let machines =
-            [self.election.deadline(), self.catch_up.deadline(), self.members.deadline()];
+        let machines = [
+            self.election.deadline(),
+            self.catch_up.deadline(),
+            self.members.deadline(),
+            self.skips.deadline(),
+        ];
         machines.into_iter().fold(self.now.plus(TICK_NS), Nanos::min)
     }
 
@@ -372,7 +376,7 @@ impl Controller {
 
     fn on_core(&mut self, now: Nanos, notification: CoreToControl) {
         self.cluster_stop.on_core(&notification);
-        self.skips.on_core(&notification);
+        self.skips.on_core(&notification, &mut self.outputs);
         self.overwrite.on_core(&notification);
         self.arbiter.on_core(&notification);
         match notification {
@@ -426,8 +430,17 @@ impl Controller {
         if let Some(rates) = self.catch_up_rates.look(sample) {
             self.outputs.report(Report::CatchUpTooSlow(rates));
         }
-        for (node, message) in self.skips.tick(now, self.members.list(), &mut self.outputs) {
+        let generation = self.election.promised().generation;
+        for (node, message) in
+            self.skips.tick(now, self.members.list(), generation, &mut self.outputs)
+        {
             self.send(node, &Datagram::Skip(self.own, message));
+        }
+        if self.election.leads()
+            && let Some(request) =
+                self.skips.propose(now, self.tail(), self.members.list(), self.levels.in_force())
+        {
+            self.outputs.push(Output::ToCore(request));
         }
         self.tick_forced_recovery(now);
         self.limit_intake(now);
@@ -574,6 +587,8 @@ impl Controller {
             }
             Record::HardState(_) | Record::SetBack(_) => self.request_stop(Stop::Halt),
             Record::PeerNotes => self.rollbacks.stored(now, durable),
+            Record::Panic { .. } if durable => self.skips.panic_stored(),
+            Record::Panic { .. } => self.request_stop(Stop::CannotApply),
             // The others are stored again later, or their action is dropped.
             _ if !durable => {}
             Record::FeatureLevel(level) => self.levels.marker_stored(level),
@@ -582,7 +597,9 @@ impl Controller {
             Record::Finalizing => self.levels.finalizing_marker_stored(),
             Record::PauseConfirmed(_) => self.skips.pause_stored(),
             Record::Resolution { resolution, .. } => {
-                self.skips.resolution_stored(resolution, &mut self.outputs);
+                if self.skips.resolution_stored(resolution, &mut self.outputs) {
+                    self.request_stop(Stop::CannotApply);
+                }
             }
             Record::OverwriteUsed { leader, generation } => {
                 self.outputs.report(Report::OverwriteUsed { leader, generation });

@@ -14,6 +14,7 @@ use core::net::{IpAddr, SocketAddr};
 use core::sync::atomic::Ordering::Relaxed;
 
 use super::Controller;
+use crate::cluster::skips::Reached;
 use crate::datagram::{Datagram, Release, Sender};
 use crate::election::{CoreStatus, Founding, Input};
 use crate::forced_recovery::online::{Notice, Order, Reaction};
@@ -21,6 +22,7 @@ use crate::forced_recovery::overwrite::Situation;
 use crate::forced_recovery::precedence::Activity;
 use crate::message::{Envelope, Message};
 use crate::output::{Output, Record, Report};
+use core::sync::atomic::Ordering::Acquire;
 use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Superseded;
 use quorate_base::limits::NODES_MAX;
@@ -111,7 +113,13 @@ impl Controller {
                 return self.admit(now, from, envelope, &sender);
             }
             Datagram::Skip(node, message) => {
-                self.skips.receive(node, is_listed, message, &mut self.outputs);
+                let applied = Sequence(self.shared.words().applied_sequence.load(Acquire));
+                let own = Reached { generation: self.election.promised().generation, applied };
+                if let Some(answer) =
+                    self.skips.receive(node, is_listed, message, own, &mut self.outputs)
+                {
+                    self.send(node, &Datagram::Skip(self.own, answer));
+                }
             }
             Datagram::IntakeLimit(node, limit) if is_listed => {
                 self.intake.receive(now, node, limit);

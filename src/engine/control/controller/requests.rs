@@ -15,6 +15,7 @@ use crate::message::PreVoteReply;
 use crate::output::Output;
 use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::members::ListedMember;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::link::{ControlToCore, Durability};
 use quorate_base::mutants::Mutant;
@@ -139,10 +140,17 @@ impl Controller {
         }
         let tail = record.skip.then(|| self.tail());
         match tail {
-            Some(tail) => self.skips.allow(record.entry, tail, self.members.list())?,
+            Some(tail) => {
+                self.skips.allow(record.entry, tail, self.members.list(), self.levels.in_force())?
+            }
             None => self.skips.allow_cancel(record.entry)?,
         }
-        self.outputs.push(Output::ToCore(ControlToCore::Propose { record, tail, by }));
+        self.outputs.push(Output::ToCore(ControlToCore::Propose {
+            record,
+            tail,
+            cause: PanicText::default(),
+            by,
+        }));
         Ok(Resolved::Proposed)
     }
 

@@ -584,6 +584,7 @@ impl Election {
             | CoreToControl::Inherited(_)
             | CoreToControl::ApplyStopped(_)
             | CoreToControl::Paused { .. }
+            | CoreToControl::Panicked { .. }
             | CoreToControl::Resolved(_)
             | CoreToControl::Stopped { .. } => {} // for other state machines
         }

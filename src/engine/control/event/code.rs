@@ -391,15 +391,18 @@ catalogue! {
         "The log has raised a limit beyond this node's room. The node stops or does not start, and its data is unchanged."
         "Set the key of `[capacity]` that the text names, and start the node.",
     1270 SERVICE_PANICKED Error
-        "A thread that runs the service panicked. The node halts or does not start, unless the service catches the panic."
-        "Start a fixed build, or skip the entry with `quorate skip`.",
+        "The service panicked. The node pauses before a command until the cluster has skipped it, and halts at any other entry."
+        "Fix the service.",
     1271 APPLY_PAUSED Warning
-        "At start: the node applies nothing from the named entry on, until the cluster skips the entry or resumes."
-        "Run `quorate skip` once all members are paused.",
+        "The node applies nothing from the named entry on, until the cluster skips the entry or resumes."
+        "Start every member. If you have set the pause yourself, then run `quorate skip`.",
     1272 ENTRY_SKIPPED Warning
         "The cluster has committed a record that skips the named entry."
         "Fix the service before a client sends the same command again.",
     1273 APPLY_RESUMED Info "The pause has ended, and the named entry is applied." "",
+    1274 PANICKED_ALONE Error
+        "The node halts, because the entry on which it has panicked cannot be skipped: a member may have applied it."
+        "Start a fixed build.",
     1280 RESTART_FAILED Error
         "The node could not continue alone and will try again, or an embedded node could not restart and has stopped."
         "Correct the cause that the text names.",
@@ -457,10 +460,10 @@ catalogue! {
         "This node's key file was from before a rotation. The node has replaced it with that of a member."
         "Renew the copy from which the old file came, such as a backup or configuration management.",
     1346 NAMES_SUSPENDED Warning
-        "A credential was replaced or revoked with `--hold-names`, so its session names are suspended."
+        "A credential was revoked, or replaced with `--hold-names` or under another identity key, so its session names are suspended."
         "Run `quorate names keep IDENTITY NAME...` for the journals that continue, and then `quorate names end IDENTITY --suspended`.",
     1347 NAMES_RESTARTED Warning
-        "A credential with session names was replaced or revoked without `--hold-names`. Under a new credential, those names start again at 0."
+        "A credential with session names was replaced or revoked with `--forget-names`. Under a new credential, those names start again at 0."
         "Before a client continues its journal, run `quorate names keep IDENTITY NAME...`. Otherwise remove the rows with `quorate names end`.",
     1350 HTTP_REFUSED Warning
         "The HTTP server refused slow, oversize, malformed or unauthenticated requests, failed TLS handshakes, or evicted connections. Reported at most once a minute."
@@ -535,6 +538,9 @@ catalogue! {
         "A type of the service can lose data, or lacks a recorded part."
         "Correct the named type.",
     1482 SCHEMA_PARTIAL Info "Changes to the named types are not detected." "",
+    1483 OVERFLOW_UNCHECKED Warning
+        "The service was built without overflow checks, so its arithmetic wraps in silence."
+        "Build it with the checks.",
     1500 QUERY_PANICKED Error
         "The service panicked on a query, which was rejected. Reported at most once a second."
         "Fix the service.",

@@ -294,12 +294,15 @@ impl Rejection {
     pub const EVENT_TOO_LONG: Self = Self(0xFF07);
     /// The node refuses local queries because its log has diverged from the group's.
     pub const DIVERGED: Self = Self(0xFF08);
-    /// An operator had the group skip the command, because the service panicked on it.
+    /// The cluster has skipped the command, because the service panicked on it. It has changed nothing.
     pub const SKIPPED: Self = Self(0xFF09);
     /// The service panicked on the query.
     pub const QUERY_PANICKED: Self = Self(0xFF0A);
     /// The query has stalled another node for so long that its client turned to this one.
     pub const QUERY_TOO_SLOW: Self = Self(0xFF0B);
+    /// The service did not see the command, because this client's commands keep making it panic. Send
+    /// it again later.
+    pub const TOO_MANY_PANICS: Self = Self(0xFF0C);
     /// The published message exceeds 32 KiB.
     pub const MESSAGE_TOO_LONG: Self = Self(0xFF10);
     /// The transaction has published too much.
@@ -384,7 +387,10 @@ impl Rejection {
             Self::DIVERGED => {
                 Some("this node's log has diverged from the cluster's; ask another node")
             }
-            Self::SKIPPED => Some("an operator had the cluster skip the command"),
+            Self::SKIPPED => Some("the service panicked on the command, so the cluster skipped it"),
+            Self::TOO_MANY_PANICS => {
+                Some("this client's commands keep making the service panic; try again later")
+            }
             Self::QUERY_PANICKED => {
                 Some("the service panicked on the query; see the node's event Q-1500")
             }

@@ -72,6 +72,15 @@ pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     fn limits(&self, _recorded: &[u8]) -> Option<Arc<dyn RecordedLimits>> {
         None
     }
+    /// A function that panics on `u8::MAX` if the service was built with overflow checks. `None` if
+    /// the service wraps on purpose.
+    fn overflow_probe(&self) -> Option<fn(u8) -> u8> {
+        None
+    }
+    /// The types that a restart does not reproduce, and that `recorded` does not have.
+    fn newly_incomplete(&self, _recorded: &[u8]) -> Vec<String> {
+        Vec::new()
+    }
     /// The JSON of a published message, if the stream is declared and the message has its type.
     fn message_json(&self, _stream: StreamName, _message: &[u8]) -> Option<String> {
         None

@@ -22,6 +22,7 @@ mod chunk_store;
 mod digest;
 mod locations;
 mod names;
+mod offenders;
 #[cfg(test)]
 mod output_tests;
 mod pages;
@@ -44,6 +45,8 @@ pub use locations::{Locations, RecordRefusal};
 pub use names::{ExpiryRule, NameOwner, NameRefusal, NameRow, NameSummary};
 pub use replies::{Answer, Chunks, StoredReply};
 pub use replies::{Kept, SHORT_BYTES};
+#[doc(hidden)]
+pub use state::Panics;
 pub use state::{Applied, Outcome, State, StateLimits, read_locations, read_schema};
 pub use state::{Pace, Reach};
 pub use table::{SessionInfo, SessionLimits, Sessions, SessionsFull, Verdict};

@@ -192,6 +192,7 @@ impl Names {
 
     /// Notes that a credential is no longer valid.
     pub(super) fn retire(&mut self, credential: &Issued, suspends: bool) {
+        self.owners.set_renewed(credential.name, credential.id, false);
         let rows = self.owners.rows_of(credential.into());
         if suspends {
             self.owners.set_suspended(credential.into(), true);
@@ -204,6 +205,12 @@ impl Names {
     /// Notes that a credential is valid. A repeated request can bring back a replaced one.
     pub(super) fn reinstate(&mut self, credential: &Issued) {
         self.owners.set_suspended(credential.into(), false);
+        self.note_valid(credential);
+    }
+
+    /// Notes that the suspended rows of the credentials that this one renews need no operator.
+    pub(super) fn note_valid(&mut self, credential: &Issued) {
+        self.owners.set_renewed(credential.name, credential.id, true);
     }
 
     pub(super) fn expiry(&self) -> Option<ExpiryRule> {

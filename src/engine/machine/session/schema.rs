@@ -72,6 +72,11 @@ impl RecordedSchema {
         self.build
     }
 
+    /// The recorded JSON. It is empty if there is none.
+    pub fn json(&self) -> &[u8] {
+        &self.json
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.json.is_empty()
     }

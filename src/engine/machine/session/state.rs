@@ -11,6 +11,7 @@ mod image_version;
 mod limits;
 mod named;
 mod owned_names;
+mod panics;
 mod results;
 mod settings;
 mod timers;
@@ -23,10 +24,12 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 pub use self::commands::{Pace, Reach};
 use self::image_version::{MAGIC, VERSION_WITH_LIMITS, level_of, read_version};
 use self::limits::Limits;
+pub use self::panics::Panics;
 use self::timers::Waiting;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::names::Names;
+use super::offenders::Offenders;
 use super::replies::Answer;
 use super::schema::RecordedSchema;
 use super::table::{SessionLimits, Sessions, Verdict};
@@ -225,6 +228,11 @@ pub struct State<S> {
     stopped: Option<ApplyStop>,
     /// Not in snapshots or the state hash: it is known before the entries that say so are applied.
     skipped: Skipped,
+    #[doc(hidden)]
+    pub panics: Panics,
+    /// Set by a node whose build no new cluster may run. The state then stops at such a cluster's first entry.
+    #[doc(hidden)]
+    pub unsafe_build: Option<&'static str>,
     timer_failures: TimerFailures,
     waiting_timer: Waiting,
     /// Room for the longest reply, for those that no session keeps.
@@ -267,6 +275,8 @@ impl<S: Service> State<S> {
             verifier: Verifier::default(),
             stopped: None,
             skipped: Skipped::default(),
+            panics: Panics::default(),
+            unsafe_build: None,
             timer_failures: TimerFailures::default(),
             waiting_timer: Waiting::NONE,
             scratch: vec![0; limits.reply_bytes_max].into_boxed_slice(),
@@ -303,6 +313,8 @@ impl<S: Service> State<S> {
             verifier: self.verifier,
             stopped: self.stopped,
             skipped: self.skipped,
+            panics: self.panics,
+            unsafe_build: self.unsafe_build,
             timer_failures: self.timer_failures,
             waiting_timer: self.waiting_timer,
             scratch: self.scratch,
@@ -506,7 +518,8 @@ impl<S: Service> State<S> {
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         let replies = self.sessions.all_replies();
         let checkpoint = self.verifier.checkpoint(self.sequence, self.state_hash(), replies);
-        checkpoint.filter(|_| self.stopped.is_none())
+        checkpoint
+            .filter(|_| self.stopped.is_none() && !self.panics.has_begun(self.sequence.next()))
     }
     /// Whether this build can run `version`, which is in force at `entry`.
     pub fn check_version(&self, version: u32, entry: Sequence) -> Result<(), ApplyStop> {
@@ -598,7 +611,7 @@ impl<S: Service> State<S> {
         let before = self.time;
         let skip = self.start_entry(kind, header);
         if matches!(kind, Kind::Command | Kind::CommandBatch) {
-            if kind == Kind::CommandBatch {
+            if kind == Kind::CommandBatch && !self.panics.has_begun(self.sequence) {
                 self.count_batch(header.term(), before, payload);
             }
             return self.command(kind, payload, skip, other);
@@ -693,7 +706,7 @@ impl<S: Service> State<S> {
         if self.sessions.holders_hash() != 0 {
             hash = hash.word(self.sessions.holders_hash());
         }
-        hash = self.names.add_to_hash(hash);
+        hash = self.panics.offenders.add_to_hash(self.names.add_to_hash(hash));
         if self.limits.hash != 0 {
             hash = hash.word(self.limits.hash);
         }
@@ -704,7 +717,7 @@ impl<S: Service> State<S> {
     /// founding level (from version 13) | sessions |
     /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
     /// waiting timer and names (from version 12) |
-    /// output and identities (from version 7) | history facts (from version 13) |
+    /// output and identities (from version 7) | history facts (from version 13) | offenders (from version 16) |
     /// service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
@@ -761,6 +774,9 @@ impl<S: Service> State<S> {
             self.identities().snapshot(writer)?;
         }
         history::write(&self.history(), self.feature_level, writer)?;
+        if Capability::AutomaticSkips.is_enabled_at(self.feature_level) {
+            self.panics.offenders.snapshot(writer)?;
+        }
         self.service.snapshot(writer)?;
         write_words(writer, &[self.state_hash()])
     }
@@ -882,10 +898,21 @@ impl<S: Service> State<S> {
                 self.output.get_mut().restore_lineage(reader)?;
             }
             self.identities = Identities::read(reader)?;
+            self.identities
+                .registry()
+                .credentials()
+                .iter()
+                .for_each(|it| self.names.note_valid(it));
         } else {
             self.identities = Identities::default();
         }
         *self.history = history::read(self.feature_level, reader)?;
+        let has_offenders = Capability::AutomaticSkips.is_enabled_at(self.feature_level);
+        self.panics.restore(if has_offenders {
+            Offenders::read(reader)?
+        } else {
+            Offenders::default()
+        });
         self.update_type_rules();
         Ok(())
     }
@@ -915,6 +942,9 @@ impl<S: Service> State<S> {
             && let Some(types) = unreadable_types(&self.service)
         {
             self.stopped = Some(ApplyStop::UnreadableTypes(types.leak()));
+        }
+        if Capability::SafeBuilds.is_enabled_at(self.founding_level) {
+            self.stopped = self.stopped.or(self.unsafe_build.map(ApplyStop::UnsafeBuild));
         }
         if self.sequence.0 > 1 {
             self.raise_version(version);

@@ -37,6 +37,9 @@ pub trait Machine: Replicated + Sized {
     /// Up to eight [limits](Limit) that an operator can raise. The log refers to a limit by its
     /// place in this list, so a later build may only append to it.
     const LIMITS: &'static [Limit<Self>] = &[];
+    /// Set this if the service relies on arithmetic that wraps. Otherwise a new cluster refuses a
+    /// build without `overflow-checks`. Prefer methods such as `wrapping_add`, which work in every build.
+    const WRAPS: bool = false;
 
     /// A request to change the state.
     type Command: Message;

@@ -50,6 +50,15 @@ pub trait Replicated: Send + 'static {
     /// # Errors
     /// The reader's errors, and `InvalidData` if the bytes do not match the type.
     fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()>;
+    /// A function of the service's own crate that overflows when it is given `u8::MAX`.
+    #[doc(hidden)]
+    #[must_use]
+    fn overflow_probe() -> Option<fn(u8) -> u8>
+    where
+        Self: Sized,
+    {
+        None
+    }
     // `state!` uses each field only as `<Field as Replicated>::…`. For a field of a wrong type, all
     // the errors are then equal, and the compiler prints one.
     #[doc(hidden)]
@@ -131,6 +140,15 @@ macro_rules! state {
             #[inline]
             fn keep(&mut self) {
                 $(<$type as $crate::typed::Replicated>::keep(&mut self.$field);)+
+            }
+            fn overflow_probe() -> ::core::option::Option<fn(u8) -> u8> {
+                // Inlined into another crate, it would follow the setting of that one.
+                #[inline(never)]
+                #[allow(clippy::arithmetic_side_effects)]
+                fn next(number: u8) -> u8 {
+                    number + 1
+                }
+                ::core::option::Option::Some(next)
             }
             fn roll_back(&mut self) {
                 $(<$type as $crate::typed::Replicated>::roll_back(&mut self.$field);)+

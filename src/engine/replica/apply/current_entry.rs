@@ -7,6 +7,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use quorate_base::frame::FrameHeader;
 use quorate_base::frame::entry_id::EntryId;
 
+use quorate_base::frame::Kind;
 use quorate_base::types::{Chain, ClientSequence, Position, Sequence, SessionId};
 use quorate_machine::service::Service;
 use quorate_machine::session::{Answer, Outcome, Reach, State};
@@ -16,6 +17,8 @@ const NONE: EntryId = EntryId { sequence: Sequence(0), position: Position(0), ch
 
 thread_local! {
     static CURRENT: Cell<EntryId> = const { Cell::new(NONE) };
+    /// The kind of the last frame that this thread has begun.
+    static KIND: Cell<u8> = const { Cell::new(0) };
     /// The entry's sequence number, or 0. Inside a run, `CURRENT` has the run's first command.
     static SEQUENCE: AtomicU64 = const { AtomicU64::new(0) };
 }
@@ -24,6 +27,7 @@ thread_local! {
 #[inline(always)]
 pub(crate) fn during<T>(position: Position, header: &FrameHeader, apply: impl FnOnce() -> T) -> T {
     set(EntryId::of(position, header));
+    KIND.with(|kind| kind.set(header.kind));
     enter(header.sequence());
     let applied = apply();
     enter(Sequence(0));
@@ -42,6 +46,7 @@ pub(crate) fn apply_run<S: Service>(
     other: &mut Outcome,
 ) -> Option<(SessionId, ClientSequence, Answer)> {
     set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
+    KIND.with(|kind| kind.set(Kind::Command as u8));
     let replied = state.apply_run(header, payload, reach, other, enter);
     enter(Sequence(0));
     set(NONE);
@@ -60,6 +65,7 @@ pub(crate) fn apply_mixed_run<S: Service>(
     mut replied: impl FnMut(&State<S>, SessionId, ClientSequence, Answer),
 ) -> Option<(SessionId, ClientSequence, Answer)> {
     set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
+    KIND.with(|kind| kind.set(Kind::Command as u8));
     let last = state.apply_mixed_run(header, payload, reach, other, &mut enter, &mut replied);
     enter(Sequence(0));
     set(NONE);
@@ -89,6 +95,12 @@ pub fn get() -> Option<EntryId> {
     let position =
         quorate_base::frame::run::entry_position(first.position, sequence.0 - first.sequence.0);
     Some(EntryId { sequence, position, ..first })
+}
+
+/// Whether the entry of [`get`] is a client's command or batch.
+#[must_use]
+pub fn is_command() -> bool {
+    [Kind::Command as u8, Kind::CommandBatch as u8].contains(&KIND.get())
 }
 
 /// Forgets the entry of a panic that has been reported.

@@ -154,7 +154,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && self.log.last_leadership() == self.fence
             && self.serving.locals.applied_term == self.fence.term
             && !self.notifier.diverged;
-        if sequence == seen && is_current {
+        if sequence == seen && is_current && !self.state.panics.has_begun(sequence.next()) {
             self.notify_control(CoreToControl::StateHash {
                 sequence,
                 hash: self.state.state_hash(),

@@ -148,6 +148,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 );
                 (replied, 1)
             };
+            if replied.is_none() && self.state.panics.has_fresh() {
+                if progress.take_back_panic(self, position, &header, count) {
+                    break;
+                }
+                return 0;
+            }
             progress.count(&header, count);
             let at = progress.at;
             let is_over = batch.ends_with(self.state.sequence());

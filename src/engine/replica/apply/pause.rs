@@ -5,6 +5,7 @@ use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::frame::skip::{Resolution, is_skippable};
 use quorate_base::link::CoreToControl;
 use quorate_base::types::Position;
@@ -27,13 +28,24 @@ pub(crate) struct Pause {
     searched: Option<Position>,
     /// Control knows of a resolution, and will end the pause.
     resolved: bool,
+    /// The service has panicked on the entry with this message, and control has not been told yet.
+    unreported: Option<PanicText>,
+}
+
+impl Pause {
+    const fn new(entry: EntryId, since: Position) -> Self {
+        Self { entry, since, searched: None, resolved: false, unreported: None }
+    }
+
+    pub(super) const fn after_panic(entry: EntryId, cause: PanicText, tail: Position) -> Self {
+        Self { unreported: Some(cause), ..Self::new(entry, tail) }
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the entry and the start of the pause, before the first duty cycle.
     pub fn pause_before(&mut self, pause: Option<(EntryId, Position)>) {
-        self.applier.pause =
-            pause.map(|(entry, since)| Pause { entry, since, searched: None, resolved: false });
+        self.applier.pause = pause.map(|(entry, since)| Pause::new(entry, since));
     }
 
     /// How far a paused core may apply, given the committed `end`.
@@ -47,6 +59,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return end;
             }
         }
+        if let Work::Leader(leading) = &mut self.work {
+            // Each new entry would make the members' reports outdated.
+            leading.awaits_skip = true;
+        }
         let from = pause.searched.unwrap_or(applied);
         if pause.resolved || from >= end || self.link.to_control.len() > BACKLOG_MAX {
             return applied;
@@ -57,6 +73,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !pause.entry.is_in(position, &header) {
             return applied;
         }
+
         let skippable = header.kind().is_some_and(|kind| is_skippable(kind, payload));
         let (mut searched, mut found) = (from, None);
         for (position, header, payload) in self.log.frames(from, end).take(FRAMES_MAX) {
@@ -67,6 +84,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 break;
             }
             searched = position.plus(header.span());
+        }
+        if let Some(cause) = pause.unreported.take() {
+            self.notify_control(CoreToControl::Panicked {
+                entry: pause.entry,
+                cause,
+                since: pause.since,
+            });
         }
         (pause.searched, pause.resolved) = (Some(searched), found.is_some());
         self.applier.pause = Some(pause);
@@ -81,7 +105,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if skip {
             self.state.skipped_mut().insert(entry);
         }
-        self.applier.pause.take_if(|pause| pause.entry == entry);
+        if self.applier.pause.take_if(|pause| pause.entry == entry).is_some()
+            && let Work::Leader(leading) = &mut self.work
+        {
+            leading.awaits_skip = false;
+        }
     }
 
     /// Appends the record, unless the log has grown beyond `tail`. The term need not be open: a paused leader cannot open it.
@@ -89,14 +117,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         &mut self,
         record: Resolution,
         tail: Option<Position>,
+        cause: &PanicText,
         by: Who,
         now: Now,
     ) {
         let Work::Leader(leading) = &self.work else { return };
         let started = leading.term_opened != Position(u64::MAX);
-        let ready = started && !leading.pauses() && leading.accepts(now.at);
+        let ready = started && !leading.is_leaving() && leading.accepts(now.at);
         if ready && tail.is_none_or(|tail| tail == self.log.tail().position) {
-            self.append_entry(now, Kind::GroupSetting, &[&record.payload(by)]);
+            self.append_entry(
+                now,
+                Kind::GroupSetting,
+                &[&record.payload(by), cause.as_str().as_bytes()],
+            );
         }
     }
 }

@@ -3,9 +3,11 @@
 use super::APPLY_ENTRIES_MAX;
 use super::batch::Batch;
 use super::hash_reports::BatchHashes;
+use super::pause::Pause;
 use crate::core::{Core, Now, Work};
 use crate::counters::Counters;
 use crate::leader::cluster_stop::stops_group;
+use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::lineage::Succession;
 use quorate_base::frame::{FrameHeader, Kind, run};
@@ -13,6 +15,7 @@ use quorate_base::link::CoreToControl;
 use quorate_base::types::{Applied, Chain, Position, Sequence, SessionId, Term};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_machine::session::Panics;
 use quorate_machine::session::{Outcome, State};
 use quorate_transport::stream::network::Network;
 
@@ -173,6 +176,41 @@ impl Progress {
                 }
             }
         }
+    }
+
+    /// The last of the `count` entries that the state has taken from the frame at `position` has
+    /// panicked. Ends the batch before it, and pauses the core. Returns whether the batch has entries.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn take_back_panic(
+        &mut self,
+        core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
+        position: Position,
+        header: &FrameHeader,
+        count: u64,
+    ) -> bool {
+        let sequence = core.state.sequence();
+        let index = sequence.0 - header.first_sequence().0;
+        self.run_start = position;
+        self.at = position;
+        if index > 0 {
+            self.at = run::entry_end(position, header, Sequence(sequence.0 - 1)).position;
+        }
+        if count > 1 {
+            self.count(header, count - 1);
+        }
+        // The collected messages are numbered back from the state's sequence, so this comes first.
+        if core.state.has_collected() {
+            core.applier.output.append(&core.state, self.at, header.chain());
+        }
+        let cause = Panics::take_back(&mut core.state).expect("the caller has seen a panic");
+        let entry = EntryId {
+            sequence,
+            position: run::entry_position(position, index),
+            checksum: header.chain(),
+        };
+        core.applier.pause = Some(Pause::after_panic(entry, cause, core.log.tail().position));
+        self.entries > 0
     }
 
     /// Publishes the batch. Returns the number of its entries.

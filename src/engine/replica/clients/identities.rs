@@ -50,7 +50,7 @@ pub struct IdentityLink {
 #[derive(Debug, Default)]
 pub(crate) struct IdentityState {
     pub(super) link: Option<IdentityLink>,
-    keys: Issuers,
+    pub(super) keys: Issuers,
     /// The last change that the control thread has received.
     copied: Sequence,
     /// In this term, the log closes all sessions that were revoked up to this change.

@@ -27,6 +27,7 @@ mod order;
 pub mod queries;
 mod quotas;
 mod release;
+mod renewal;
 mod replies;
 mod reply_run;
 mod resent;
@@ -50,6 +51,7 @@ use self::identities::IdentityState;
 use self::invitations::Invitations;
 use self::local_reads::Locals;
 use self::queries::{Asked, Queries};
+use self::renewal::{Claim, Verdict as Renewal};
 use self::reply_run::ReplyRun;
 use self::resent::Comparison;
 use self::session_queue::SessionQueue;
@@ -75,6 +77,7 @@ use quorate_journal::SegmentMemory;
 use quorate_journal::hot::HotLog;
 use quorate_machine::service::{CloseReason, Reply, Service};
 use quorate_machine::session::{NameRefusal, Outcome, SessionInfo};
+use quorate_transport::auth::proof::HelloProof;
 use quorate_transport::auth::proof::WelcomeProof;
 use quorate_transport::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
 use quorate_transport::channel::deadline::Deadline;
@@ -83,6 +86,7 @@ use quorate_transport::channel::lazy_buffer::Room;
 use quorate_transport::channel::loans::Lent;
 use quorate_transport::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
 use quorate_transport::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
+use quorate_transport::stream::datagram::REFUSE_SAY_NAME;
 use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_FENCED, FLAG_LANE, FLAG_RUNS,
     HelloBody, REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_LOW_EPOCH, REFUSE_NAMES_SUSPENDED,
@@ -458,8 +462,45 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Some(why) =
             self.state.name_refusal(pending.nonce, caller.credential(), pending.is_named())
         {
-            let detail = if why == NameRefusal::Suspended { REFUSE_NAMES_SUSPENDED } else { 0 };
-            return self.refuse_claim(now, from, pending.nonce, REFUSE_BAD_CREDENTIAL, detail, 0);
+            let renewal = match (why, caller.credential()) {
+                (NameRefusal::Renewed { has_held }, Some((identity, credential))) => {
+                    let name = &name[size_of::<HelloProof>()..];
+                    let claim = Claim { identity, credential, nonce: pending.nonce, name };
+                    renewal::judge(
+                        &self.state,
+                        &self.serving.identities.keys,
+                        self.settings.group,
+                        claim,
+                        has_held,
+                    )
+                }
+                _ => Renewal::Held,
+            };
+            let detail = match renewal {
+                Renewal::New => None,
+                Renewal::Wait => return,
+                Renewal::Continue(change) => {
+                    self.append_entry(
+                        now,
+                        Kind::GroupSetting,
+                        &[change.record().as_bytes(), b"renewal"],
+                    );
+                    return;
+                }
+                Renewal::AskForName => Some(REFUSE_NAMES_SUSPENDED | REFUSE_SAY_NAME),
+                Renewal::Held if why == NameRefusal::OtherOwner => Some(0),
+                Renewal::Held => Some(REFUSE_NAMES_SUSPENDED),
+            };
+            if let Some(detail) = detail {
+                return self.refuse_claim(
+                    now,
+                    from,
+                    pending.nonce,
+                    REFUSE_BAD_CREDENTIAL,
+                    detail,
+                    0,
+                );
+            }
         }
         let waiting = self.clients.hellos.iter_mut().find(|known| known.nonce == pending.nonce);
         if let Some(known) = waiting {
@@ -468,6 +509,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 *known = pending;
             }
             return self.report_overload(now, &pending);
+        }
+        if caller.credential().is_none() && self.state.panics.delay_anonymous_sessions(now.time) {
+            return; // the client retries
         }
         let Clients { quotas, hellos, .. } = &self.clients;
         if let Some(detail) =

@@ -129,6 +129,8 @@ pub(super) struct Leading {
     pub(super) channels_notified: ChannelIndex,
     /// The peer to which leadership is being transferred. No commands are accepted meanwhile.
     pub(super) transfer_target: Option<usize>,
+    /// Applying is paused before an entry that may be skipped.
+    pub(super) awaits_skip: bool,
     /// Control has been notified that the transfer target has the whole log.
     transfer_reported: bool,
     /// Set while the whole cluster is stopping. No commands are accepted meanwhile.
@@ -180,6 +182,11 @@ impl Leading {
 
     /// Whether commands are paused for a leadership transfer or a cluster stop.
     pub(super) fn pauses(&self) -> bool {
+        self.is_leaving() || self.awaits_skip
+    }
+
+    /// Whether the leader is handing over, or stopping the cluster.
+    pub(super) const fn is_leaving(&self) -> bool {
         self.transfer_target.is_some() || self.closing.is_some()
     }
 
@@ -253,6 +260,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             over: false,
             channels_notified: ChannelIndex(0),
             transfer_target: None,
+            awaits_skip: false,
             transfer_reported: false,
             closing: None,
             early_stop: None,
@@ -652,7 +660,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let once = self.planted(Mutant::ReportReadmissionOnce);
         for peer in 0..self.settings.peers.len() {
             let Work::Leader(leading) = &mut self.work else { return };
-            let (progress, pauses) = (leading.others[peer], leading.pauses());
+            let (progress, pauses) = (leading.others[peer], leading.is_leaving());
             let Some(rejoin) = &mut leading.rejoins[peer] else { continue };
             match rejoin.proof {
                 None if pauses => {}

@@ -287,6 +287,18 @@ impl<D: Disk> ReplayLog<'_, D> {
         Ok(())
     }
 
+    /// The first place from which this log can be replayed.
+    pub(crate) fn oldest_place(&self) -> Option<Place> {
+        if gone_below(self.disk, Position(0)).ok()?.is_none() {
+            return Some(Place::genesis(self.group));
+        }
+        let kept = snapshots(self.disk).ok()?.into_iter();
+        let mut kept = kept.filter(|at| matches!(gone_below(self.disk, *at), Ok(None)));
+        kept.find_map(|at| {
+            Some(Place::of(SnapshotReader::open(self.disk, self.group, at).ok()?.stamp()))
+        })
+    }
+
     /// The frame that holds `entry`, if the log has it between `from` and `limit`.
     pub(crate) fn frame_of(
         &self,

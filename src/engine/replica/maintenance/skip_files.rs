@@ -5,6 +5,7 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use std::io;
 
 use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::types::Position;
 use quorate_journal::recovery::Recovered;
@@ -32,6 +33,8 @@ pub struct StoredPause {
     /// The end of the log when the pause began. Set before the node confirms the pause to others,
     /// who rely on it from then on.
     pub since: Option<Position>,
+    /// The message of the panic, if the node has paused by itself.
+    pub cause: Option<PanicText>,
 }
 
 /// The files in one data directory.
@@ -47,7 +50,11 @@ impl<F: TextFiles> SkipFiles<F> {
         let text = self.0.read(PAUSE_NAME)?;
         let since = |line: &str| line.strip_suffix(" since")?.parse().ok().map(Position);
         let since = text.lines().find_map(since);
-        Ok(entries(&text).last().map(|entry| StoredPause { entry, since }))
+        Ok(entries(&text).last().map(|entry| {
+            let start = panic_line(entry, "");
+            let cause = text.lines().find_map(|line| line.strip_prefix(&start));
+            StoredPause { entry, since, cause: cause.map(PanicText::new) }
+        }))
     }
 
     /// Makes a stopped node pause before `entry`. The inner error names the entry of a confirmed
@@ -55,7 +62,7 @@ impl<F: TextFiles> SkipFiles<F> {
     pub fn pause_before(&self, entry: EntryId) -> io::Result<Result<(), EntryId>> {
         match self.pause()? {
             Some(pause) if pause.entry == entry => Ok(Ok(())),
-            Some(StoredPause { entry, since: Some(_) }) => Ok(Err(entry)),
+            Some(StoredPause { entry, since: Some(_), .. }) => Ok(Err(entry)),
             _ => self.0.append(PAUSE_NAME, &entry.to_string()).map(Ok),
         }
     }
@@ -83,6 +90,10 @@ impl<F: TextFiles> SkipFiles<F> {
         }
         Ok(skipped)
     }
+}
+
+fn panic_line(entry: EntryId, cause: &str) -> String {
+    format!("{entry} panicked: {cause}")
 }
 
 fn entries(text: &str) -> impl Iterator<Item = EntryId> {
@@ -135,5 +146,21 @@ impl<F: TextFiles> Unapplied<F> {
             self.files.0.append(UNAPPLIED_NAME, &entry.to_string())?;
         }
         Ok(proven)
+    }
+
+    /// As [`Self::record`], and then stores a pause before the command that has panicked. With
+    /// `since`, the pause is binding at once.
+    pub fn pause_after_panic(
+        &self,
+        entry: EntryId,
+        cause: &PanicText,
+        since: Option<Position>,
+    ) -> io::Result<bool> {
+        if !self.record(entry)? {
+            return Ok(false);
+        }
+        let binding = since.map_or_else(String::new, |since| format!("\n{} since", since.0));
+        let lines = format!("{}\n{entry}{binding}", panic_line(entry, cause.as_str()));
+        self.files.0.append(PAUSE_NAME, &lines).map(|()| true)
     }
 }

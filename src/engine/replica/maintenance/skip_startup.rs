@@ -37,25 +37,31 @@ pub struct StartupReplay<'a, D, F> {
 
 impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
     /// Finds the pause and the skipped entries, and passes the latter to `state`, which is at `from`.
+    /// With `is_restored`, the directory may come from a backup, which has the skip records but not the file.
     pub fn prepare<S: Service>(
         log: &'a ReplayLog<'a, D>,
         files: &'a SkipFiles<F>,
         from: Place,
         commit: Position,
         tail: Position,
+        is_restored: bool,
         state: &mut State<S>,
     ) -> Result<Self, ReplayFailure> {
         use ReplayFailure::{File, Log};
         let mut skipped = files.skipped().map_err(File)?;
-        let stored = skipped.entries().len();
-        // A restored backup has the records, but not the file.
+        let stored = skipped.clone();
+        if let Some(oldest) = is_restored.then(|| log.oldest_place()).flatten() {
+            // Only a new member replays this part. If it cannot be read, no member can fetch it.
+            let _ = log.find_skipped(oldest, from.before.position, &mut skipped);
+        }
         log.find_skipped(from, commit, &mut skipped).map_err(Log)?;
-        for entry in &skipped.entries()[stored..] {
-            files.0.append(SKIPPED_NAME, &entry.to_string()).map_err(File)?;
+        let found = skipped.entries().iter().filter(|entry| !stored.contains(**entry));
+        let lines: Vec<String> = found.map(ToString::to_string).collect();
+        if !lines.is_empty() {
+            files.0.append(SKIPPED_NAME, &lines.join("\n")).map_err(File)?;
         }
         let pause = files.pause().map_err(File)?.filter(|pause| {
-            pause.entry.position >= from.before.position
-                && !skipped.entries().contains(&pause.entry)
+            pause.entry.position >= from.before.position && !skipped.contains(pause.entry)
         });
         *state.skipped_mut() = skipped;
         if pause.is_none() {

@@ -129,7 +129,7 @@ impl HelloProof {
     /// `None`: the client is anonymous.
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<(Self, IdentityName, u64)> {
-        let proof = Self::read_from_bytes(bytes).ok()?;
+        let (proof, _session_name) = Self::read_from_prefix(bytes).ok()?;
         let (name, id) = SessionCredential::read(proof.credential.as_bytes())?;
         Some((proof, name, id))
     }

@@ -91,6 +91,12 @@ pub const REFUSE_NAME_KEPT: u32 = 1 << 20;
 /// With [`REFUSE_BAD_CREDENTIAL`]: the credential is valid, but its identity has suspended names.
 #[doc(hidden)]
 pub const REFUSE_NAMES_SUSPENDED: u32 = 1 << 21;
+/// With [`REFUSE_NAMES_SUSPENDED`]: repeat the hello with the session's name after the proof.
+#[doc(hidden)]
+pub const REFUSE_SAY_NAME: u32 = 1 << 26;
+/// The longest name of a session or of a client, in bytes.
+#[doc(hidden)]
+pub const HELLO_NAME_BYTES_MAX: usize = 64;
 /// With [`RefuseReason::SessionsFull`]: the identity has reached the limit in the lower 16 bits.
 #[doc(hidden)]
 pub const REFUSE_IDENTITY_LIMIT: u32 = 1 << 22;

@@ -363,7 +363,8 @@ impl ControlThread {
 
             Request::ListIdentities(after) => Ok(self.security.identities.list(after)),
             Request::ShowIdentity(name, owner) => Ok(self.security.identities.show(name, owner)),
-            Request::DeriveCredential(name) => self.security.identities.derive(name),
+            Request::DeriveCredential(name) => self.security.identities.derive(name, false),
+            Request::DeriveRenewal(name) => self.security.identities.derive(name, true),
             Request::Issue(name, id, key) => {
                 self.change_identity(&request, by, &|all| identities::issue(all, name, id, key))
             }

@@ -93,6 +93,9 @@ impl ControlThread {
                 self.report_store(store_discarded(&self.storage.disk.disk, None))
             }
             Record::Finalizing => self.cluster.levels.store_finalizing_marker(&mut self.events),
+            Record::Panic { entry, cause, since } => {
+                self.cluster.skips.pause_after_panic(entry, &cause, since, &mut self.events)
+            }
             Record::PauseConfirmed(since) => {
                 self.cluster.skips.confirm_pause(since, &mut self.events)
             }
@@ -144,7 +147,8 @@ Report::SetBack { by } => events.data_rolled_back(&format_args!(
                 events.peer_too_old(node, level, in_use);
             }
             Report::LevelRaised(level) => events.feature_level_raised(level),
-            Report::EntrySkipped(entry) => events.entry_skipped(entry),
+            Report::PanickedAlone { entry, by } => events.panicked_alone(entry, Some(by)),
+Report::EntrySkipped(entry) => events.entry_skipped(entry),
             Report::ApplyResumed(entry) => events.apply_resumed(entry),
             Report::OverwriteUsed { leader, generation } => {
                 events.overwrite_used(leader, generation);

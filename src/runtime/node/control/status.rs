@@ -8,6 +8,7 @@ use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
 use crate::node::answer::answer;
 use quorate_admin::forks;
+use quorate_admin::status::LastPanic;
 use quorate_admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
     VoterStatus,
@@ -81,6 +82,11 @@ impl ControlThread {
             diverged,
             histories: self.histories(now),
             paused_before: self.controller.skips().pause().map(|(entry, _)| entry.to_string()),
+            skipped_entries: self.controller.skips().count() as u64,
+            last_panic: self.controller.skips().last_panic().map(|(entry, cause)| answer!(
+                LastPanic { entry: entry.to_string(), message: cause.as_str().to_owned() }
+            )),
+            stale: self.currency(now).stale.map(|why| why.to_string()),
             snapshot: self.storage.snapshots.status(self.controller.intake().slowed_by()),
             catch_up: self.catch_up.status(now, self.controller.catch_up()),
             retention: self.storage.retention.status(),

@@ -5,14 +5,15 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::skip::SKIPPED_MAX;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SkipFiles, TextFiles};
 use quorate_sdk::environment::error::NodeError;
 
-/// No file is read beyond this size.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+/// No file is read beyond this size. The name of an entry takes fewer than 64 bytes.
+const FILE_BYTES_MAX: u64 = 64 * SKIPPED_MAX as u64;
 
 #[derive(Clone, Debug)]
 pub(crate) struct DataDirectory {
@@ -119,7 +120,22 @@ mod tests {
         pause_before(directory.path(), entry(64)).unwrap();
         files.confirm_pause(Position(96)).unwrap();
         assert!(matches!(pause_before(directory.path(), entry(32)), Err(PauseError::Confirmed(_))));
-        let expected = StoredPause { entry: entry(64), since: Some(Position(96)) };
+        let expected = StoredPause { entry: entry(64), since: Some(Position(96)), cause: None };
         assert_eq!(files.pause().unwrap(), Some(expected));
+    }
+
+    #[test]
+    fn node_pauses_after_a_panic_only_with_a_proof() {
+        let directory = tempfile::tempdir().unwrap();
+        let unapplied = Unapplied::new(skip_files(directory.path()), Some(Position(64)));
+        let cause = quorate_base::frame::panic_text::PanicText::new("two\nlines, 5 since");
+        assert!(!unapplied.pause_after_panic(entry(32), &cause, None).unwrap());
+        assert_eq!(unapplied.files.pause().unwrap(), None);
+        for since in [None, Some(Position(96))] {
+            assert!(unapplied.pause_after_panic(entry(64), &cause, since).unwrap());
+            let expected = StoredPause { entry: entry(64), since, cause: Some(cause) };
+            assert_eq!(unapplied.files.pause().unwrap(), Some(expected));
+            assert_eq!(unapplied.files.unapplied().unwrap(), Some(entry(64)));
+        }
     }
 }

@@ -63,7 +63,10 @@ fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
 ) -> Assembled {
     let Inputs { log, replayed, network, connections } = inputs;
     let ReplayedState { state, applied, pause } = replayed;
-    let state = state.map_service(AnyService::downcast::<S>);
+    let mut state = state.map_service(AnyService::downcast::<S>);
+    // Only a typed service can roll back from any point.
+    state.panics.are_caught =
+        settings.node.skip_panics && state.service().faults_in_use().is_some();
     let replayed = ReplayedState { state, applied, pause };
     let Parts { mut core, syncer, allocator, control } =
         Parts::new(node, with_memory::<M>(log), replayed, downcast::<N>(network), connections);

@@ -18,6 +18,7 @@ use self::settings::{description, log_reserve, output_settings, snapshot_setting
 use self::wiring::{Ready, Wakers, wire};
 use super::{Node, NodeError, NodeOptions, has_diverged, host};
 use crate::erased::{AnyDisk, AnyEnvironment};
+use crate::node::control::cluster::feature_level::level_markers;
 use crate::node::control::cluster::service_version::report_stop;
 use crate::node::control::cluster::skip::SkipHandler;
 use crate::node::maintenance::recording::read_records;
@@ -92,13 +93,15 @@ impl Node {
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
         state.fix_room(settings.group.command_bytes_max, |limit| settings.room(limit));
+        schema::inspect(&mut state, opened.shared.words());
         let fresh = || State::new(pristine.clone(), state_limits(settings));
         let wakers = QueueWakers { core: bells.core_waker(), writer: bells.output.writer() };
         let output = OutputSetup { settings: output_settings(settings), wakers, fresh: &fresh };
         let BroughtUp { replay, records, guard } =
             bring_up(settings, &opened, &mut state, &mut front.events, Some(output))?;
         let Replay { replayed, pause, output, .. } = replay;
-        schema::report(&state, settings, opened.recovered.tail.sequence.0 == 0, &mut front.events)?;
+        let log_is_empty = opened.recovered.tail.sequence.0 == 0;
+        schema::report(&state, settings, log_is_empty, opened.shared.words(), &mut front.events)?;
         let output = output.expect("the replay was asked to open the store");
         report_start(&output.report, &mut front.events);
         let skips = SkipHandler::new(Arc::clone(&guard), state.skipped_mut().clone());
@@ -178,7 +181,13 @@ pub(super) fn bring_up<S: Service>(
     let (rolled_back, is_observer) = (opened.rollback.is_some(), opened.is_observer);
     let unapplied = Unapplied::after_recovery(files, &opened.recovered, rolled_back, is_observer);
     let unapplied = unapplied.map_err(host("reading the record of an earlier panic"))?;
-    let guard = PanicGuard::new(events, &opened.shared, unapplied);
+    let level = level_markers(settings).used.into_iter().max().unwrap_or(0);
+    let guard = PanicGuard::new(
+        events,
+        &opened.shared,
+        unapplied,
+        settings.node.skip_panics.then_some(level),
+    );
     let files = &guard.unapplied.files;
     let run = || replay_and_report(settings, opened, files, state, events, output);
     let replay = guard.run(Activity::Startup, run).map_err(NodeError::Panicked)??;

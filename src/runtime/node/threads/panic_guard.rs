@@ -11,10 +11,14 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 
 use crate::node::recovery::skip_files::DataDirectory;
 use quorate_admin::telemetry::event_sink::EventSink;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::levels::Capability;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::link::{CoreRole, Shared, SharedWords};
 use quorate_io::process::panic_shield::{self, Panic};
 use quorate_replica::apply::current_entry;
 use quorate_replica::maintenance::skip_files::Unapplied;
+use std::io;
 
 /// Where the service runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,6 +51,8 @@ pub(crate) struct PanicGuard {
     shared: Shared,
     panicked: AtomicBool,
     pub(crate) unapplied: Unapplied<DataDirectory>,
+    /// The feature level of the data directory at start, unless the operator has chosen to halt at a panic.
+    skips_at_level: Option<u64>,
 }
 
 impl PanicGuard {
@@ -55,6 +61,7 @@ impl PanicGuard {
         events: &EventSink,
         shared: &Shared,
         unapplied: Unapplied<DataDirectory>,
+        skips_at_level: Option<u64>,
     ) -> Arc<Self> {
         static HOOK: Once = Once::new();
         HOOK.call_once(|| {
@@ -67,7 +74,13 @@ impl PanicGuard {
             }));
         });
         let (events, shared) = (Mutex::new(events.duplicate()), Arc::clone(shared));
-        Arc::new(Self { events, shared, panicked: AtomicBool::new(false), unapplied })
+        Arc::new(Self {
+            events,
+            shared,
+            panicked: AtomicBool::new(false),
+            unapplied,
+            skips_at_level,
+        })
     }
 
     /// Whether the node must end.
@@ -91,17 +104,28 @@ impl PanicGuard {
         result.map_err(|payload| {
             // The program may have replaced the hook.
             let text = reported.unwrap_or_else(|| self.report(activity, &*payload, None));
-            self.end_node(activity);
+            self.end_node(activity, &*payload);
             current_entry::clear();
             text
         })
     }
 
-    fn end_node(&self, activity: Activity) {
+    /// Stores that the node has not applied `entry`. After a command, its next start pauses there.
+    fn record(&self, entry: EntryId, payload: &dyn Any) -> io::Result<bool> {
+        let applied_level = self.shared.words().feature_level.load(Ordering::Relaxed);
+        let skips = |level: u64| Capability::AutomaticSkips.is_enabled_at(level.max(applied_level));
+        if current_entry::is_command() && self.skips_at_level.is_some_and(skips) {
+            self.unapplied.pause_after_panic(entry, &PanicText::of(payload), None)
+        } else {
+            self.unapplied.record(entry)
+        }
+    }
+
+    fn end_node(&self, activity: Activity, payload: &dyn Any) {
         clear_role(self.shared.words());
         // The snapshot thread replays only what the core has applied.
         if let Some(entry) = current_entry::get().filter(|_| activity != Activity::Snapshot)
-            && let Err(error) = self.unapplied.record(entry)
+            && let Err(error) = self.record(entry, payload)
         {
             let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
             events.host_refused(format!("cannot record that entry {entry} is unapplied: {error}"));
@@ -128,7 +152,7 @@ fn on_panic(info: &PanicHookInfo<'_>) {
     let active = ACTIVE.try_with(|active| active.try_borrow().ok()?.clone());
     let Ok(Some((guard, activity))) = active else { return };
     if cfg!(panic = "abort") {
-        guard.end_node(activity);
+        guard.end_node(activity, info.payload());
     }
     REPORTED.set(Some(guard.report(activity, info.payload(), info.location())));
 }

@@ -130,7 +130,7 @@ impl Demo<'_> {
         self.order(
             &[
                 &["create", LOCATION, "--timeout", "10s", "--secret-file", &secret][..],
-                &["--window-start", &window, "--window-length", "1h"],
+                &["--profile", "seed", "--window-start", &window, "--window-length", "1h"],
             ]
             .concat(),
         )?;

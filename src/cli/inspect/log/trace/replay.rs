@@ -29,6 +29,8 @@ use super::stored::Stored;
 use crate::failure::Failure;
 use crate::log::args::Source;
 use crate::log::printer::Printer;
+use quorate_base::frame::panic_text::PanicText;
+use quorate_machine::testing::{Action, Rejected};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -63,6 +65,8 @@ pub(super) struct Applied {
     pub(super) first_event: u64,
     /// The schedulings of the timers that it has set.
     pub(super) timers: Range<u64>,
+    /// The message of the panic for which the cluster has skipped it.
+    pub(super) panic: Option<PanicText>,
 }
 
 pub(super) struct Replay {
@@ -177,7 +181,12 @@ impl Replay {
         let rejection = rejected.filter(|_| rejected != rejected_before).map(|(.., why)| why);
         let call_result = result.map(|command| (command, rejection));
         let timers = first_timer..self.player.instance.state.effects().timers.next_schedule();
-        Ok(Some(Applied { entry, finishes, call_result, first_event, timers }))
+        let is_skipped = matches!(
+            entry.action,
+            Action::Commands { result: Err(Rejected::Code(Rejection::SKIPPED, _)), .. }
+        );
+        let panic = is_skipped.then(|| self.player.reader.cause_of_skip(entry.sequence)).flatten();
+        Ok(Some(Applied { entry, finishes, call_result, first_event, timers, panic }))
     }
 
     /// A node keeps only its newest replay hashes, so they cannot show that an old entry had another result.

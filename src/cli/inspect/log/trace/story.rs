@@ -15,6 +15,7 @@ use super::replay::{Applied, Started};
 use super::term::{Term, value_of};
 use crate::log::printer::Printer;
 use crate::slow;
+use quorate_base::frame::panic_text::PanicText;
 
 /// After a wait this long, clients may have held back their commands or looked for another node.
 const OUTAGE_NS: u64 = 20 * Nanos::MILLISECOND;
@@ -323,6 +324,10 @@ impl<'a> Story<'a> {
             }
             _ => Vec::new(),
         };
+        let panicked = |cause: PanicText| {
+            Event::new("panic", json!({ "sequence": entry.sequence.0, "value": cause.as_str() }))
+        };
+        events.extend(applied.panic.map(panicked));
         // A timer that sets itself again would fill the trace.
         if is_own && !matches!(entry.action, Action::Timer { .. }) {
             self.started.extend(applied.timers.clone().map(Started::Timer));

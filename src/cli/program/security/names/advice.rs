@@ -37,8 +37,8 @@ pub(crate) fn check_hold(
         let count = retired.iter().filter(is_own).filter(|row| is_unheld(row)).count();
         if count > 0 && !table.list(Some(identity))?.iter().filter(is_own).any(is_held) {
             return Err(Failure::refused(format!(
-                "cannot hold {} of {identity}, because an earlier credential ended without \
-                 --hold-names; {outcome}. To continue a journal, stop its client, run `quorate \
+                "cannot hold {} of {identity}, because an earlier credential ended with \
+                 --forget-names; {outcome}. To continue a journal, stop its client, run `quorate \
                  identity issue --replace {identity}` and `quorate names keep {identity} NAME...`, \
                  and only then start the client. End the other names with `quorate names end`",
                 counted(count, "session name")
@@ -70,7 +70,7 @@ fn try_print(deadline: &Deadline, identities: &[IdentityName]) -> Result<(), Fai
     let rows = NameTable::new(deadline, Route::Direct).retired()?;
     let mut counts = BTreeMap::<_, u64>::new();
     // A row without a command ends with its session.
-    for row in rows.iter().filter(|row| row.last > 0) {
+    for row in rows.iter().filter(|row| row.last > 0 && row.state != RowState::Renewed) {
         *counts.entry((row.identity.as_deref(), row.state == RowState::Suspended)).or_default() +=
             1;
     }

@@ -21,7 +21,9 @@ use quorate_sdk::config::units;
 use serde_json::json;
 
 use self::table::NameTable;
+use crate::currency::unless_stale;
 use crate::failure::{Failure, Outcome, print_line};
+use quorate_data::node::admin::Admin;
 
 const LINE_BYTES_MAX: usize = 1024;
 
@@ -85,7 +87,7 @@ struct End {
     /// End these rows of `names list`
     #[arg(long, value_name = "ROW", num_args = 1.., group = "selection", conflicts_with = "identity")]
     row: Vec<u64>,
-    /// End the identity's suspended rows, so that it can open new names again
+    /// End the identity's suspended and renewed rows, so that it can open new names again
     #[arg(long, group = "selection", requires = "identity")]
     suspended: bool,
     /// End the rows that have had no session for this long, such as 30d, unless they are suspended
@@ -103,7 +105,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let leader = NameTable::new(&deadline, Route::Leader);
     match &args.action {
         Action::List { identity, json } => {
-            Ok(print(&NameTable::new(&deadline, Route::Direct).list(*identity)?, *json))
+            let code = print(&NameTable::new(&deadline, Route::Direct).list(*identity)?, *json);
+            unless_stale(Admin(&*deadline), code)
         }
         Action::Keep(keep) if keep.names.is_empty() => {
             keep.run(leader, &deadline.excluding(read_names)?)
@@ -261,8 +264,10 @@ impl End {
                     && self.idle_for.is_some_and(|time| Duration::from_millis(row.idle_ms) >= time)
             };
             let mut rows = table.list(self.identity)?;
-            rows.retain(|row| {
-                if row.state == RowState::Suspended { self.suspended } else { is_idle(row) }
+            rows.retain(|row| match row.state {
+                RowState::Suspended => self.suspended,
+                RowState::Renewed => self.suspended || is_idle(row),
+                _ => is_idle(row),
             });
             return Ok(rows);
         }

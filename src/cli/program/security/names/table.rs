@@ -86,8 +86,9 @@ impl<'a> NameTable<'a> {
         let mut in_use = Vec::new();
         for rows in rows.chunks(PAGE) {
             // The session of a retired row may yet be closed, but no client can use it again.
-            let is_retired =
-                |row: &ListedName| matches!(row.state, RowState::Retired | RowState::Suspended);
+            let is_retired = |row: &ListedName| {
+                matches!(row.state, RowState::Retired | RowState::Suspended | RowState::Renewed)
+            };
             let last_use =
                 |row: &ListedName| if row.open && is_retired(row) { u64::MAX } else { row.used_ns };
             let used_ns = rows.iter().map(last_use).max().unwrap_or(0);

@@ -207,7 +207,7 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
     if has_new_identity {
         print_line(
             "the identity key is new: give each client a new credential, from `quorate identity \
-             issue --replace --hold-names NAME`",
+             issue --replace NAME`",
         );
     }
     warn(identity_exposure);

@@ -6,10 +6,13 @@
 use crate::service::growing_index::GrowingIndex;
 use crate::service::hash::Fingerprint;
 use crate::service::identities::Issued;
+use quorate_base::frame::identities::lineage_of;
 use quorate_base::frame::output::IdentityName;
 
 /// Marks the count of a credential whose rows are suspended.
 const HELD: u32 = 1 << 31;
+/// Marks the count of a lineage that has a valid credential.
+const RENEWED: u32 = HELD;
 
 /// Who may open a name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,13 +68,17 @@ impl NameOwner {
     }
 }
 
-/// Counts the rows of each owner. Neither index has more keys than there are rows.
+/// Counts the rows of each owner. No index has more keys than there are rows.
 #[derive(Clone, Debug)]
 pub(in crate::session) struct Owners {
     /// By credential: its rows, and [`HELD`].
     rows: GrowingIndex,
     /// By identity: its suspended rows.
     suspended: GrowingIndex,
+    /// By lineage of credentials: its suspended rows, and [`RENEWED`].
+    lineages: GrowingIndex,
+    /// The suspended rows that need no operator, because their credential was only renewed.
+    renewed_total: u64,
     suspended_total: u64,
     unknown: u64,
     /// The sum of the key in `rows` over the suspended rows.
@@ -97,6 +104,8 @@ impl Owners {
         Self {
             rows: GrowingIndex::new(),
             suspended: GrowingIndex::new(),
+            lineages: GrowingIndex::new(),
+            renewed_total: 0,
             suspended_total: 0,
             unknown: 0,
             hash: 0,
@@ -106,11 +115,14 @@ impl Owners {
     pub(super) fn reserve(&mut self, rows: usize) {
         self.rows.reserve(rows);
         self.suspended.reserve(rows);
+        self.lineages.reserve(rows);
     }
 
     pub(super) fn clear(&mut self) {
         self.rows.clear();
         self.suspended.clear();
+        self.lineages.clear();
+        self.renewed_total = 0;
         self.suspended_total = 0;
         self.unknown = 0;
         self.hash = 0;
@@ -140,9 +152,35 @@ impl Owners {
 
     fn count_suspended(&mut self, identity: IdentityName, id: u64, change: i32) {
         add_to(&mut self.suspended, index_key(identity, 0), change);
+        if self.renewed_rows(identity, id) > 0 {
+            self.renewed_total = self.renewed_total.wrapping_add_signed(change.into());
+        }
+        add_to(&mut self.lineages, index_key(identity, lineage_of(id)), change);
         let change = i64::from(change).cast_unsigned();
         self.suspended_total = self.suspended_total.wrapping_add(change);
         self.hash = self.hash.wrapping_add(index_key(identity, id).wrapping_mul(change));
+    }
+
+    /// Notes whether the lineage of the credential `id` has a valid credential.
+    pub(super) fn set_renewed(&mut self, identity: IdentityName, id: u64, is_renewed: bool) {
+        let key = index_key(identity, lineage_of(id));
+        // Ids that were not drawn at random are small, and have no lineage.
+        let count = self.lineages.get(key).filter(|_| lineage_of(id) != 0);
+        let Some(rows) = count.map(|count| count & !RENEWED) else { return };
+        self.renewed_total -= u64::from(self.renewed_rows(identity, id));
+        self.lineages.set(key, if is_renewed { rows | RENEWED } else { rows });
+        self.renewed_total += u64::from(self.renewed_rows(identity, id));
+    }
+
+    /// The suspended rows of the lineage of the credential `id`, if that has a valid credential.
+    pub(in crate::session) fn renewed_rows(&self, identity: IdentityName, id: u64) -> u32 {
+        let count = self.lineages.get(index_key(identity, lineage_of(id)));
+        count.filter(|count| count & RENEWED != 0).map_or(0, |count| count & !RENEWED)
+    }
+
+    /// Whether the identity has other suspended rows than those.
+    pub(in crate::session) fn has_held(&self, identity: IdentityName, id: u64) -> bool {
+        self.suspended.get(index_key(identity, 0)).unwrap_or(0) > self.renewed_rows(identity, id)
     }
 
     fn marked_count(&self, owner: NameOwner) -> u32 {
@@ -162,8 +200,9 @@ impl Owners {
         self.suspended.get(index_key(identity, 0)).is_some()
     }
 
+    /// The rows that wait for an operator.
     pub(super) const fn suspended(&self) -> u64 {
-        self.suspended_total
+        self.suspended_total - self.renewed_total
     }
 
     pub(super) const fn unknown(&self) -> u64 {

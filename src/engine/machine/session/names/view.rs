@@ -8,6 +8,7 @@ use quorate_base::types::{ClientSequence, Sequence, Timestamp};
 
 /// One row of the table. It lacks the nonce, with which a client could open the name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct NameRow {
     /// The id of the name's first session.
     pub id: u64,
@@ -20,6 +21,8 @@ pub struct NameRow {
     /// Its credential was replaced or revoked.
     pub is_retired: bool,
     pub is_suspended: bool,
+    /// It is suspended, but continues by itself, because its credential was only renewed.
+    pub is_renewed: bool,
 }
 
 /// The setting `expired_names`.
@@ -53,4 +56,9 @@ pub enum NameRefusal {
     OtherOwner,
     /// The name has no row, and may be one of the identity's suspended rows.
     Suspended,
+    /// The name may have a row under a credential that this one renews.
+    Renewed {
+        /// The identity also has rows that wait for an operator.
+        has_held: bool,
+    },
 }

@@ -6,10 +6,11 @@ use core::ops::ControlFlow::{Break, Continue};
 
 use zerocopy::FromBytes;
 
-use super::{Applied, Outcome, State};
+use super::{Applied, Outcome, Panics, State};
 use crate::service::level_scope::LevelScope;
 use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
+use crate::session::offenders::Client;
 use crate::session::table::OpenSession;
 use crate::session::{Answer, Verdict, command_digest};
 use quorate_base::frame::levels::Capability;
@@ -18,6 +19,7 @@ use quorate_base::frame::run::Items;
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{ClientSequence, Sequence, SessionId};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The fields of [`Outcome::Replied`].
 type Replied = (SessionId, ClientSequence, Answer);
@@ -27,7 +29,7 @@ enum Stop {
     Replied(ClientSequence, Answer),
     /// The engine has rejected this command, which may halt its session.
     Refused(ClientSequence, Rejection),
-    /// This build cannot apply the command.
+    /// This build cannot apply the command, or has panicked on it.
     Undecided,
 }
 
@@ -144,7 +146,7 @@ impl<S: Service> State<S> {
         let sequence = self.sequence.next();
         let index = sequence.0.wrapping_sub(header.first_sequence().0);
         assert!(index < header.entries(), "entries are applied in order, each once");
-        let has_skip = self.skipped.touches(header.chain());
+        let has_skip = self.skipped.touches(sequence, header);
         let skip = self
             .start_entry(Kind::Command, &FrameHeader { sequence: sequence.0.into(), ..*header })
             || has_skip && self.mutants.has(Mutant::SkipWholeRun);
@@ -210,7 +212,19 @@ impl<S: Service> State<S> {
         other: &mut Outcome,
     ) -> Option<Replied> {
         let reach = Reach::new(self.sequence, 0);
-        self.commands(prefix, kind, bytes, skip, reach, other, |_| None)
+        let replied = self.commands(prefix, kind, bytes, skip, reach, other, |_| None);
+        if let Some((session, ..)) = replied
+            && skip == Some(Rejection::SKIPPED)
+            && Capability::AutomaticSkips.is_enabled_at(self.feature_level)
+        {
+            let is_open = |session| self.sessions.info(session).is_some();
+            self.panics.offenders.note_command(
+                Client::of(session, &self.identities),
+                self.time,
+                is_open,
+            );
+        }
+        replied
     }
 
     /// Applies the current entry, and then those within reach, whose commands `fetch` returns.
@@ -233,8 +247,13 @@ impl<S: Service> State<S> {
         let received = prefix.received_through.get();
         let entry = self.context(session, first);
         let (mut sequence, mut client_sequence, time) = (self.sequence, first, self.time);
-        let is_due =
-            |open: &OpenSession<'_>| open.expects(first) && (skip.is_some() || !open.is_halted());
+        let offenders = &self.panics.offenders;
+        let is_barred = || {
+            offenders.bar_any(time) && offenders.bar(Client::of(session, &self.identities), time)
+        };
+        let is_due = |open: &OpenSession<'_>| {
+            open.expects(first) && (skip.is_some() || !(open.is_halted() || is_barred()))
+        };
         let Some(mut open) = self.sessions.edit(session).filter(is_due) else {
             return self.out_of_turn(prefix, kind, bytes, other);
         };
@@ -266,6 +285,7 @@ impl<S: Service> State<S> {
                             &context,
                             &mut reply,
                             spare_bytes,
+                            (&mut self.panics, &self.feature_level),
                         )
                     };
                     let length;
@@ -285,6 +305,12 @@ impl<S: Service> State<S> {
                         Err(rejection) => {
                             rarely();
                             self.effects.get_mut().roll_back();
+                            if self.panics.has_fresh() {
+                                self.output.get_mut().forget_rejections();
+                                self.output.get_mut().roll_back();
+                                *other = Outcome::None;
+                                return Break(Stop::Undecided);
+                            }
                             roll_back_output(self.output.get_mut(), self.mutants);
                             if Capability::RejectionDetails.is_enabled_at(self.feature_level) {
                                 reply.add_details(rejection);
@@ -342,7 +368,7 @@ impl<S: Service> State<S> {
         }
     }
 
-    /// A command that is not the next one of an open session, or whose session is halted.
+    /// A command that is not the next one of an open session, or whose session is halted or barred.
     #[cold]
     #[inline(never)]
     fn out_of_turn(
@@ -355,13 +381,10 @@ impl<S: Service> State<S> {
         let session = SessionId(prefix.session.get());
         let number = ClientSequence(prefix.client_sequence.get());
         if self.sessions.judge(session, number) == Verdict::Apply {
-            return self.unusual_command(
-                prefix,
-                kind,
-                bytes,
-                Some(Rejection::AFTER_REJECTION),
-                other,
-            );
+            let is_halted = self.sessions.edit(session).is_some_and(|open| open.is_halted());
+            let why =
+                if is_halted { Rejection::AFTER_REJECTION } else { Rejection::TOO_MANY_PANICS };
+            return self.unusual_command(prefix, kind, bytes, Some(why), other);
         }
         *other = self.out_of_order(session, number, prefix.received_through.get(), bytes);
         None
@@ -427,11 +450,22 @@ fn transaction<S: Service>(
     context: &Context<'_>,
     reply: &mut Reply<'_>,
     spare_bytes: usize,
+    (panics, feature_level): (&mut Panics, &u64),
 ) -> Result<(), Rejection> {
     service.begin();
-    let result = match kind {
-        Kind::CommandBatch => apply_batch(service, context, bytes, reply),
-        _ => service.apply(context, bytes, reply),
+    let applied = catch_unwind(AssertUnwindSafe(
+        #[inline(always)]
+        || match kind {
+            Kind::CommandBatch => apply_batch(service, context, bytes, reply),
+            _ => service.apply(context, bytes, reply),
+        },
+    ));
+    let result = match applied {
+        Ok(result) => result,
+        Err(payload) => {
+            panics.catch(payload, *feature_level);
+            Err(Rejection::SKIPPED)
+        }
     };
     let result = result
         .and_then(|()| (reply.length() <= spare_bytes).then_some(()).ok_or(Rejection::REPLY_SPACE));

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * Only its owner opens a name.
-//! * Only an operator's record moves a number to another credential.
+//! * Only a record of an operator or of a renewal moves a number to another credential.
 //! * No record moves or removes a row whose session is open, or overwrites a row.
 
 use super::State;
@@ -31,9 +31,19 @@ impl<S: Service> State<S> {
         is_named: bool,
     ) -> Option<NameRefusal> {
         let Some(Name { owner, .. }) = self.names.get(nonce) else {
-            let is_suspended = is_named && self.names.owners().has_suspended(credential?.0);
+            let (identity, id) = credential?;
+            let owners = self.names.owners();
+            let is_suspended = is_named && owners.has_suspended(identity);
             let is_suspended = is_suspended && !self.mutants.has(Mutant::IgnoreSuspension);
-            return is_suspended.then_some(NameRefusal::Suspended);
+            let is_renewed = owners.renewed_rows(identity, id) > 0
+                && Capability::RenewedNames.is_enabled_at(self.feature_level);
+            return is_suspended.then(|| {
+                if is_renewed {
+                    NameRefusal::Renewed { has_held: owners.has_held(identity, id) }
+                } else {
+                    NameRefusal::Suspended
+                }
+            });
         };
         (owner != NameOwner::Unknown && owner.credential() != credential)
             .then_some(NameRefusal::OtherOwner)
@@ -153,6 +163,7 @@ impl<S: Service> State<S> {
         let session = self.sessions.find_nonce(name.nonce).and_then(|id| self.sessions.info(id));
         let is_invalid =
             |(identity, id)| self.identities.registry().current(identity, id).is_none();
+        let is_suspended = self.names.owners().is_suspended(name.owner);
         NameRow {
             id: name.since.0,
             owner: name.owner,
@@ -160,7 +171,11 @@ impl<S: Service> State<S> {
             used: name.used,
             is_open: session.is_some(),
             is_retired: name.owner.credential().is_some_and(is_invalid),
-            is_suspended: self.names.owners().is_suspended(name.owner),
+            is_suspended,
+            is_renewed: is_suspended
+                && name.owner.credential().is_some_and(|(identity, id)| {
+                    self.names.owners().renewed_rows(identity, id) > 0
+                }),
         }
     }
 }

@@ -40,7 +40,8 @@ pub(super) fn apply<S: Service>(state: &mut State<S>, payload: &[u8], skip: bool
         }
         SettingKey::RaiseLimit(limit) => return state.raise_limit(limit, value),
         // The core acts on these, and the state stays as it is.
-        SettingKey::StopCluster | SettingKey::Skip | SettingKey::Resume => {}
+        SettingKey::StopCluster | SettingKey::Resume => {}
+        SettingKey::Skip => state.panics.offenders.note_record(state.time),
         SettingKey::ServiceVersion => {
             let Ok(version) = u32::try_from(value) else { return Outcome::Malformed };
             state.raise_version(version);

@@ -106,6 +106,7 @@ pub(crate) struct Build {
     pub(super) streams: Vec<Declared>,
     /// The stored types whose values need no trial decoding.
     pub(crate) trusted: Vec<TypeId>,
+    overflow_probe: Option<fn(u8) -> u8>,
 }
 
 impl Build {
@@ -126,7 +127,10 @@ impl Build {
         types.schema.answer = types.message::<M::Answer>("answer");
         types.schema.event = types.message::<M::Event>("event");
         types.schema.limits = M::LIMITS.iter().map(Limit::start).collect();
-        Self::from_types(types)
+        Self {
+            overflow_probe: M::overflow_probe().filter(|_| !M::WRAPS),
+            ..Self::from_types(types)
+        }
     }
 
     fn from_types(types: Types) -> Self {
@@ -137,7 +141,13 @@ impl Build {
             schema.unchecked = vec![why];
         }
         let streams = Declared::in_order(types.streams);
-        Self { json: schema.to_json(), schema, streams, trusted: types.trusted }
+        Self {
+            json: schema.to_json(),
+            schema,
+            streams,
+            trusted: types.trusted,
+            overflow_probe: None,
+        }
     }
 }
 
@@ -176,6 +186,20 @@ impl BuildSchema for Build {
         }
         let recorded = Schema::from_json(recorded).ok()?;
         Some(Arc::new(Limits::new(recorded, self.schema.clone())))
+    }
+
+    fn overflow_probe(&self) -> Option<fn(u8) -> u8> {
+        self.overflow_probe
+    }
+
+    fn newly_incomplete(&self, recorded: &[u8]) -> Vec<String> {
+        let Ok(recorded) = Schema::from_json(recorded) else { return Vec::new() };
+        self.schema
+            .incomplete
+            .iter()
+            .filter(|it| !recorded.incomplete.contains(it))
+            .cloned()
+            .collect()
     }
 
     fn message_json(&self, stream: StreamName, message: &[u8]) -> Option<String> {

@@ -31,6 +31,8 @@ pub struct Types {
     /// The elements of `schema.incomplete` that are about the order of a collection.
     pub(super) unordered: Vec<String>,
     prober: Prober,
+    /// The types whose skipped fields are caches.
+    caches: BTreeSet<&'static str>,
     /// The keys in `schema.types`, by the identity of the Rust type.
     keys: BTreeMap<String, String>,
     /// The Rust types of the declared streams.
@@ -50,6 +52,12 @@ impl Types {
     /// it is deserialized from made-up values.
     pub fn unchecked<T>(&mut self) {
         self.prober.exempt.insert(type_name::<T>());
+    }
+
+    /// Declares that the `#[serde(skip)]` fields of `T` are caches: no result depends on whether a
+    /// restart has reset them. A node otherwise refuses a stored type with such a field.
+    pub fn cache<T>(&mut self) {
+        self.caches.insert(type_name::<T>());
     }
 
     /// Returns the shape of a `serde` type, and records the named types in it.
@@ -111,9 +119,14 @@ impl Types {
         Shape::Type(key)
     }
 
-    /// Forgets everything but the unchecked types, and goes to `place`.
+    /// Forgets everything but the unchecked types and the caches, and goes to `place`.
     pub(super) fn restart(self, place: &str) -> Self {
-        Self { place: place.to_owned(), prober: self.prober, ..Self::default() }
+        Self {
+            place: place.to_owned(),
+            prober: self.prober,
+            caches: self.caches,
+            ..Self::default()
+        }
     }
 
     /// Whether a part of `T` has one form for text and another for the encoding, as an IP address does.
@@ -429,7 +442,10 @@ impl Walk<'_> {
                 Shape::Unknown
             }
         };
-        if self.types.place.starts_with("state") && has_hidden_field(found, &layouts) {
+        if self.types.place.starts_with("state")
+            && !self.types.caches.contains(rust)
+            && has_hidden_field(found, &layouts)
+        {
             let why = "has a #[serde(skip)] field, which is reset when a snapshot is restored";
             let text = format!("{}: {} {why}", self.types.place, found.name);
             note(&mut self.types.schema.incomplete, text);

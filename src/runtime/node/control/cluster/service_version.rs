@@ -44,6 +44,7 @@ pub(crate) fn report_stop(why: ApplyStop, events: &mut EventSink) {
         }
         ApplyStop::Schema { entry, change } => events.schema_refused(entry, change, why),
         ApplyStop::UnreadableTypes(types) => events.types_unreadable(types, why),
+        ApplyStop::UnsafeBuild(_) => events.build_refused(why),
         ApplyStop::Room { name, limit, room, entry } => {
             events.limit_exceeds_room(name, limit, room, entry, why);
         }

@@ -9,6 +9,7 @@ use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::frame::skip::{Resolution, Skipped};
 use quorate_base::types::Position;
 use quorate_control::controller::{Controller, Resolved};
@@ -31,6 +32,25 @@ impl SkipHandler {
         let unapplied = self.guard.unapplied.record(entry)?;
         events.apply_paused(entry, unapplied);
         Ok(unapplied)
+    }
+
+    /// Returns whether the node has never applied `entry`, and its pause is durable.
+    pub(crate) fn pause_after_panic(
+        &mut self,
+        entry: EntryId,
+        cause: &PanicText,
+        since: Position,
+        events: &mut EventSink,
+    ) -> bool {
+        let stored = self.guard.unapplied.pause_after_panic(entry, cause, Some(since));
+        match stored {
+            Ok(true) => events.apply_paused(entry, true),
+            Ok(false) => events.panicked_alone(entry, None),
+            Err(_) => {}
+        }
+        let is_paused = matches!(stored, Ok(true));
+        self.report_failure(stored.map(drop), events);
+        is_paused
     }
 
     /// Returns whether the record is durable.

@@ -11,6 +11,7 @@ use quorate_admin::protocol::response::{
 use quorate_admin::protocol::{Answer, Hex, Owner, Refusal, Response};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
+use quorate_base::frame::identities::renewed_id;
 use quorate_base::frame::identities::{Action, Change, ChangeRecord};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::limits::{GRANTS_MAX, IDENTITIES_MAX};
@@ -123,7 +124,7 @@ impl IdentityHandler {
 
     /// The admin command `credential NAME`: derives a new credential, which is not valid until it is
     /// issued. The answer is secret, so the command is never forwarded.
-    pub(crate) fn derive(&self, name: IdentityName) -> Answer {
+    pub(crate) fn derive(&self, name: IdentityName, renews: bool) -> Answer {
         let contents = self.directory.read();
         let key = contents.keys.first().ok_or_else(|| {
             Refusal::declined(
@@ -131,7 +132,11 @@ impl IdentityHandler {
                  file to every node, and run `quorate key reload` on each",
             )
         })?;
-        let id = random_u64().max(1);
+        // Once the old key is removed, no leader could find the rows of the old credential.
+        let renewed =
+            contents.registry.find(name).filter(|it| renews && it.key == key.fingerprint());
+        let id =
+            renewed.map_or_else(random_u64, |it| renewed_id(it.id, random_u64() as u32)).max(1);
         let file = Credential::derive(&key, contents.group, name, id).to_toml();
         Ok(Response::Credential(DerivedCredential {
             id: Hex(id),

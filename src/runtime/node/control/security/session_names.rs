@@ -131,7 +131,7 @@ impl NameHandler {
         let nonce = self.derive(name, identity, (id, key)).ok_or_else(|| {
             Refusal::Declined(format!(
                 "the leader lacks the identity key of the credential of {identity}; run `quorate \
-                 identity issue --replace --hold-names {identity}` first"
+                 identity issue --replace {identity}` first"
             ))
         })?;
         Ok(self.propose([NameChange::Keep { row, identity, credential: id.0, nonce }], by, core))
@@ -214,6 +214,7 @@ fn describe(row: &NameRow, now: Timestamp) -> ListedName {
         key: if let NameOwner::Credential { key, .. } = row.owner { Some(Hex(key)) } else { None },
         state: match row.owner {
             NameOwner::Unknown => RowState::Unowned,
+            _ if row.is_renewed => RowState::Renewed,
             _ if row.is_suspended => RowState::Suspended,
             _ if row.is_retired => RowState::Retired,
             _ => RowState::Active,

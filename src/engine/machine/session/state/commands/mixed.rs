@@ -30,7 +30,7 @@ impl<S: Service> State<S> {
         let skip = self
             .start_entry(Kind::Command, &FrameHeader { sequence: sequence.0.into(), ..*header });
         // Only the first command of a call can be skipped.
-        let has_skip = self.skipped.touches(header.chain());
+        let has_skip = self.skipped.touches(sequence, header);
         let mut reach = reach.at_most(if has_skip { sequence } else { header.sequence() });
         let body = payload.get(COMMAND_PREFIX_BYTES..).unwrap_or_default();
         let mut items = self.items_from(body, index);
