@@ -833,7 +833,8 @@ impl Status {
         read! {
             role generation term handing_to standing durability sequence positions state_hash sites
             present control_dropped leader quorum since since_ms last_transfer diverged histories
-            paused_before skipped_entries last_panic stale snapshot catch_up retention memory_bytes disk event_outputs clock
+            paused_before skipped_entries last_panic stale
+            snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop restart scrub keys subscribers output_history
             member_transports send_error elections latency health upgrade capacities slow_requests
             missing_code session_names

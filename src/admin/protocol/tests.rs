@@ -48,6 +48,7 @@ recover confirm 0a1b
 identities list ann
 identities show ann *
 credential ann
+renewed-credential ann
 identity issue ann 00000000000000ff 0000000000000001
 identity replace ann 00000000000000ff 0000000000000001
 identity revoke ann
@@ -152,6 +153,7 @@ fn malformed_line_names_the_cause_and_keeps_its_role() {
 fn requests_with_secret_answers_are_never_forwarded() {
     for line in [
         "credential ann",
+        "renewed-credential ann",
         "export trust",
         "export client-key",
         "export guard-key a",

@@ -262,7 +262,7 @@ fn status_and_members_keep_their_keys_in_order() {
         "node name group group_name drill service transport process version role generation term handing_to \
          standing durability sequence positions state_hash present sites followers threads events old_clients stages \
          started last_alive words control_dropped leader quorum since since_ms last_transfer diverged histories \
-         snapshot catch_up retention memory_bytes disk event_outputs clock controls service_version group_stop \
+         skipped_entries last_panic stale snapshot catch_up retention memory_bytes disk event_outputs clock controls service_version group_stop \
          restart scrub keys subscribers output_history member_transports send_error elections latency health upgrade \
          session_names slow_requests capacities"
     );

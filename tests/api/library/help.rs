@@ -78,7 +78,7 @@ fn help_lists_every_subcommand_under_a_task() {
     };
     let first = help.lines().find(|line| line.ends_with(':'));
     assert_eq!(first, Some("Common commands:"), "{help}");
-    assert_eq!(listed("Common commands:").len(), 11, "{help}");
+    assert_eq!(listed("Common commands:").len(), 12, "{help}");
     assert_eq!(listed("Recover:"), ["backup", "recover", "rejoin", "calls", "drill"], "{help}");
     assert_eq!(
         listed("Secure:"),

@@ -34,6 +34,7 @@ on 4 << END
   --set edge.listen=10.0.0.14:7500 --set edge.drivers=/etc/quorate/drivers.toml > /dev/null
 cp drivers.toml cluster/
 ./quorate install cluster/node-0.toml
+quorate bootstrap
 quorate health --wait 60
 quorate cert location london --to london; chown -R ann london
 END

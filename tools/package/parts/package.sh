@@ -16,7 +16,7 @@ on "quorate init --nodes 1 --dir files --service book --set node.data_dir=/var/l
   --set systemd.backup.dir=/srv/backups"
 on 'quorate install --move files/node-0.toml | tail -n 1 | grep -x "quorate@node-0 is running with /etc/quorate/node-0.toml"'
 on 'rm files/authority.pem files/failover.csv; rmdir files'
-on 'quorate health --wait 60; echo new buy 100 @ 585.33 id 7 | quorate send'
+on 'quorate bootstrap; quorate health --wait 60; echo new buy 100 @ 585.33 id 7 | quorate send'
 
 # Inside the unit's sandbox, the node can replace its keys, as a rotation does, but not its configuration.
 as_node='nsenter -m -t $(systemctl show --value -p MainPID quorate@node-0) setpriv --reuid quorate --regid quorate --clear-groups'

@@ -388,8 +388,7 @@ shared_words! {
     leader_commit,
     /// Queries on which the service panicked. Metric: `quorate_query_panics_total` (core).
     query_panics,
-    /// 1 if the service was built without overflow checks, and does not wrap on purpose (control).
-    unchecked_overflow,
+
     /// Pending timers of the service. Metric: `quorate_timers_pending` (core).
     timers_pending,
     /// Timers that were rolled back. Metric: `quorate_timer_failures_total` (core); acquire/release.
@@ -451,6 +450,8 @@ shared_words! {
     /// 1 while a session or the timers wait for room in the queue of service events.
     /// Metric: `quorate_service_events_backlogged` (core).
     events_backlogged,
+    /// 1 if the service was built without overflow checks, and does not wrap on purpose (control).
+    unchecked_overflow,
     ;
     /// A leader's record of each peer; empty on other nodes (core).
     followers: FollowerWords * NODES_MAX,

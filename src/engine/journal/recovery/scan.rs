@@ -305,6 +305,7 @@ fn is_known(name: &str, settings: &RecoverySettings) -> bool {
     let name = name.strip_suffix(NEW_SUFFIX).unwrap_or(name);
     name == NODE_STATE_NAME
         || name == "lock"
+        || name == crate::state::peer_notes::NAME
         || name.starts_with("quarantine/")
         || settings.known_names.iter().any(|known| {
             name == known || (known.ends_with('/') && name.starts_with(known.as_str()))

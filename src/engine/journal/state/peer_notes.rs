@@ -12,7 +12,7 @@ use quorate_base::limits::NODES_MAX;
 use quorate_base::peer_notes::{PeerMark, PeerNotes, Progress};
 use quorate_base::types::{Generation, Incarnation, Position};
 
-const NAME: &str = ".peers";
+pub(crate) const NAME: &str = ".peers";
 const MAGIC: [u8; 8] = *b"QUORPEE1";
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]

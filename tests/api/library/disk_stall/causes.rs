@@ -76,6 +76,8 @@ fn each_planted_delay_is_named_with_its_cause_alone() {
         ("timing.leader_timeout_ms", "4000"),
         ("timing.session_timeout_min_ms", "20000"),
         ("disk.stall_ms", "20000"),
+        // The followers' disks stand still while the leader stops.
+        ("group.durability.follower", "memory"),
     ];
     let group = &mut Group::start_with("causes", 3, &set, |node| Watched {
         service: Stateless,
