@@ -25,6 +25,7 @@ use crate::load::UNANSWERED_MAX;
 use crate::scratch::Scratch;
 use crate::stages::Sample;
 use crate::uses::Uses;
+use quorate_io::disk::volatile::is_volatile;
 
 /// A node that lacks entries after a load, and gets none for this long, did not take part in it.
 const STALL: Duration = Duration::from_secs(5);
@@ -398,6 +399,10 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     command.args(["--transport", &settings.transport]);
     // The files are copied to other hosts, and the cluster is thrown away.
     command.args(["--set", "node.bootstrap=true"]);
+    // The program of an earlier release does not know this key.
+    if is_volatile(&settings.dir) || program_beside().is_ok_and(|own| own == settings.program) {
+        command.args(["--set", "disk.allow_tmpfs=true"]);
+    }
     command.args(settings.encrypt.then_some("--encrypt"));
     launcher::set(&mut command, settings.pairs().map(|(key, value)| setting(key, value)));
     launcher::run("quorate init", command.arg("--dir").arg(dir)).map(drop)

@@ -7,7 +7,8 @@ use core::fmt::{Debug, Write};
 use core::mem::offset_of;
 
 use quorate::control::admission::GroupConstants;
-use quorate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, Envelope};
+use quorate::control::datagram::Datagram;
+use quorate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram};
 use quorate::frame::locations::RecordHead;
 use quorate::frame::members::{ListedMember, MemberAddress};
 use quorate::frame::payload::{
@@ -152,12 +153,16 @@ fn named<T: Debug>(of: impl Fn(u32) -> Option<T>) -> Vec<(u32, String)> {
 }
 
 /// Decodes a sample control datagram of this kind, to get its message variant.
-fn control_kind(number: u32) -> Option<quorate::control::message::Message> {
+fn control_kind(number: u32) -> Option<Box<dyn Debug>> {
     let mut wire = ControlDatagram::new_zeroed();
     (wire.magic, wire.version, wire.kind) = (CONTROL_MAGIC.into(), CONTROL_VERSION, number as u8);
     // Some kinds fail to decode if these fields are zero.
     (wire.first, wire.second, wire.instance) = (1.into(), 1.into(), 1.into());
-    Envelope::decode(wire.as_bytes(), GroupId(0)).ok().map(|(envelope, _)| envelope.message)
+    Some(match Datagram::decode(wire.as_bytes(), GroupId(0)).ok()? {
+        Datagram::Election(envelope, _) => Box::new(envelope.message),
+        Datagram::Skip(_, message) => Box::new(message),
+        other => Box::new(other),
+    })
 }
 
 pub(crate) fn text() -> String {

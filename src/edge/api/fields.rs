@@ -489,9 +489,11 @@ mod tests {
 
     #[test]
     fn failover_without_a_guard_must_be_chosen() {
+        use quorate_base::frame::controls::Who;
+        use quorate_base::types::Sequence;
         let fails_over = |edits: &[Value]| {
             let id = RecordId::new("london").unwrap();
-            let ordered = Ordered { after: Default::default(), order: 1, by: Default::default() };
+            let ordered = Ordered { after: Sequence(0), order: 1, by: Who::default() };
             let mut now = None;
             for set in edits {
                 now = Some(

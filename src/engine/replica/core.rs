@@ -418,7 +418,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             ControlToCore::RaiseDurability { to, by } => self.raise_durability(to, by, now),
             ControlToCore::Propose { record, tail, cause, by } => {
-                self.propose(record, tail, &cause, by, now)
+                self.propose(record, tail, &cause, by, now);
             }
             ControlToCore::Resolve(record) => self.resolve(record),
             ControlToCore::Identities => self.on_identity_message(now),

@@ -137,6 +137,7 @@ pub struct MemberSettings {
 /// The `[node]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools)] // they are keys of the configuration
 pub struct NodeSettings {
     /// This node's id in the member list.
     pub id: NodeId,

@@ -38,6 +38,7 @@ use quorate_base::types::{Nanos, Position};
 use quorate_client::Outcome;
 use quorate_machine::service::Rejection;
 use quorate_replica::maintenance::skip_files::{TextFiles, Unapplied};
+use std::sync::OnceLock;
 
 /// Time allowed for the phase, ns.
 const SKIP_NS: u64 = 40 * Nanos::SECOND;
@@ -61,6 +62,8 @@ pub(crate) struct Poison {
     is_caught: AtomicBool,
     /// Such a core is running now.
     unwinds: AtomicBool,
+    /// The entry of the first panic that has unwound.
+    unwound: OnceLock<EntryId>,
 }
 
 impl Poison {
@@ -74,6 +77,10 @@ impl Poison {
     /// Whether the service must really panic. Otherwise its caller ends the process.
     pub(crate) fn unwinds(&self) -> bool {
         self.unwinds.load(Relaxed)
+    }
+
+    pub(crate) fn note_unwinding(&self, entry: Option<EntryId>) {
+        self.unwound.get_or_init(|| entry.expect("a core is applying it"));
     }
 
     /// Runs a step of a core.
@@ -171,7 +178,7 @@ impl Skipping {
         let stage = &mut self.stage;
         match stage {
             Stage::Serving if world.machines[node].poison.is_automatic.load(Relaxed) => {
-                *stage = automatic(world, entry)
+                *stage = automatic(world, entry);
             }
             Stage::Serving => *stage = Stage::Panicking { entry, until },
             Stage::Resolved => {
@@ -199,10 +206,8 @@ impl Skipping {
         world: &mut World,
         until: Nanos,
     ) -> Result<(), Violation> {
-        let mut processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
         if self.stage == Stage::Serving
-            && let Some((entry, _)) =
-                processes.find_map(|process| process.controller.skips().last_panic())
+            && let Some(&entry) = world.machines[0].poison.unwound.get()
         {
             self.stage = automatic(world, entry);
         }

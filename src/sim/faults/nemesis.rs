@@ -335,7 +335,7 @@ impl World {
         for node in 0..self.plan.nodes {
             let Some(process) = &mut self.machines[node].process else { continue };
             let control = GroupControl::Durability;
-            if process.controller.set(control, wanted.value(), Who::default()).is_ok() {
+            if process.controller.set(control, wanted.value(), Who::new(b"operator")).is_ok() {
                 self.wake_soon(node, Part::Control);
             }
         }

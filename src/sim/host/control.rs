@@ -495,7 +495,7 @@ impl World {
             Record::FeatureLevel(level) => files.0.mark_level(level),
             Record::Wait(wait) => files.0.store_wait(wait),
             Record::PeerNotes => {
-                files.0.store_peers(self.process(node).controller.rollbacks().notes())
+                files.0.store_peers(self.process(node).controller.rollbacks().notes());
             }
             Record::SetBack(seen) => {
                 // The scenarios that set a volume back rest the checkers.

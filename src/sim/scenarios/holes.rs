@@ -72,13 +72,23 @@ fn leaders_gone() -> Script {
     (0..4).fold(script, |script, turn| script.at(800 + 700 * turn, Fault::Crash, 0, 300))
 }
 
+/// Whether a command takes effect just before its leader's crash depends on the seed.
+fn leaders_gone_by_seed() -> impl Iterator<Item = Script> {
+    (0..8).map(|offset| {
+        let mut script = leaders_gone();
+        script.plan.seed += offset;
+        script
+    })
+}
+
 #[test]
 fn a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_applied_once() {
-    let played = leaders_gone().play();
+    let played = leaders_gone_by_seed()
+        .map(Script::play)
+        .find(|played| played.outcome.coverage.of("duplicate-answered") > 0);
+    let played = played.expect("some had taken effect already");
     assert_eq!(played.leads().len(), 5);
-    let coverage = &played.outcome.coverage;
-    assert_eq!(coverage.of("session-lost"), 0);
-    assert!(coverage.of("duplicate-answered") > 0, "some had taken effect already");
+    assert_eq!(played.outcome.coverage.of("session-lost"), 0);
     for turn in 0..4 {
         let dies = 800 + 700 * turn;
         for client in 0..3 {
@@ -94,12 +104,14 @@ fn a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_appl
 #[test]
 fn planted_apply_twice_and_log_twice_are_detected() {
     // The bug also logs the command twice, and in some runs that is noticed first.
-    assert!((0..8).any(|offset| {
-        let mut script = leaders_gone();
-        script.plan.seed += offset;
-        script.without(Mutant::ApplyTwice).noticed() == Some("applied_twice")
-    }));
-    assert_eq!(leaders_gone().without(Mutant::LogTwice).noticed(), Some("logged_twice"));
+    for (bug, checker) in
+        [(Mutant::ApplyTwice, "applied_twice"), (Mutant::LogTwice, "logged_twice")]
+    {
+        assert!(
+            leaders_gone_by_seed().any(|script| script.without(bug).noticed() == Some(checker)),
+            "{checker}"
+        );
+    }
 }
 
 /// The longest gap between two replies that overlaps `from..to` (ms), in microseconds.

@@ -18,11 +18,16 @@ const SEEDS: u64 = 24;
 
 /// A serving cluster of three or five nodes at `disk/disk`, which node 0 leads.
 fn serving(random: &mut Prng) -> Stage {
-    let mut script = Script::of(3 + 2 * random.below(2) as usize);
-    script.plan.seed = random.next_u64();
-    script.plan.durability.follower = DurabilityLevel::Disk;
-    script.plan.chaos_ns = 60_000 * MS;
-    let mut stage = script.serving();
+    let drawn = (0..100).find_map(|_| {
+        let mut script = Script::of(3 + 2 * random.below(2) as usize);
+        script.plan.seed = random.next_u64();
+        script.plan.durability.follower = DurabilityLevel::Disk;
+        script.plan.chaos_ns = 60_000 * MS;
+        let mut stage = script.stage();
+        stage.until(1000).unwrap();
+        stage.serves(0).then_some(stage)
+    });
+    let mut stage = drawn.expect("node 0 wins some first election");
     stage.world.checks.rests = true;
     stage
 }
@@ -82,8 +87,8 @@ fn loses_entries_after_a_rollback(seed: u64, has_notes: bool) -> bool {
             stage.run(200).unwrap();
             let now = stage.process(node).cycle_at;
             assert!(stage.process(node).controller.rollbacks().may_leave(now));
-            let notes = *stage.process(node).controller.rollbacks().last_notes().unwrap();
-            stage.world.machines[node].files.0.store_peers(&notes);
+            let kept = *stage.process(node).controller.rollbacks().last_notes().unwrap();
+            stage.world.machines[node].files.0.store_peers(&kept);
         }
         stage.world.power_off(node, random.next_u64());
         if !has_notes {

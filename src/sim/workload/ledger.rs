@@ -297,6 +297,7 @@ impl Service for Ledger {
                 // Nothing of this may remain.
                 self.entries.push(number);
                 let _ = context.publish(Self::ALL, b"before a panic");
+                self.poison.note_unwinding(current_entry::get());
                 std::panic::resume_unwind(Box::new(POISON_TEXT));
             }
             self.met_poison = current_entry::get();

@@ -233,7 +233,7 @@ fn commands_and_not_bytes_decide_whether_a_site_rejoins() {
     group.settle();
     group.stop_all();
     fs::remove_dir_all(group.data(0)).unwrap();
-    group.start_node(0);
+    group.start_node_with(0, &["node.bootstrap=true"]);
     commit(&group, 2);
     group.start_node(1);
     let counts = ["this node has up to 2 commands", "has up to 8 commands"];

@@ -149,7 +149,7 @@ fn observer_of_a_test_cluster_waits_and_its_discard_warns_of_the_longer_log() {
     group.settle();
     group.stop_all();
     std::fs::remove_dir_all(group.data(0)).unwrap();
-    group.start_node(0);
+    group.start_node_with(0, &["node.bootstrap=true"]);
     leader(&mut group);
     group.start_node(1);
     group.wait_until("the observer waits", |all| all[1]["histories"]["superseded"].is_string());

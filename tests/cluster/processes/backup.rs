@@ -509,7 +509,7 @@ fn backup_keeps_older_releases_out_when_only_its_snapshots_show_the_feature_leve
     backup(&group, 0, &to);
     let text = fs::read_to_string(to.join("backup.manifest")).unwrap();
     assert!(Manifest::decode(text.as_bytes()).unwrap().first.0 > 0, "{text}");
-    assert!(text.starts_with("quorate backup 9\n"), "{text}");
+    assert!(text.starts_with("quorate backup 10\n"), "{text}");
     group.stop_all();
 }
 

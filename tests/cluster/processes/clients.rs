@@ -109,7 +109,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     // Who is vouched for by another secret is let in nowhere.
     let other = site.group.path().join("paris.secret");
     let lead = site.leader();
-    site.done(lead, &["edit", "london", "--failover", "true"]);
+    site.done(lead, &["edit", "london", "--profile", "seed"]);
     site.done(lead, &["create", "paris", "--secret-file", other.to_str().unwrap()]);
     let stranger = client(&site, "stranger", &other, &at, &direct);
     let refused = ask(&stranger, "x", &[]);
@@ -144,7 +144,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     let offline = ask(&far, "x", &[]);
     assert!(offline["text"].as_str().unwrap().contains(&said), "{offline}");
     assert_eq!(offline["end"], "offline");
-    site.done(lead, &["edit", "london", "--failover", "true"]);
+    site.done(lead, &["edit", "london", "--profile", "seed"]);
     until("the group has it", || ask(&far, "6", &[]), done("on the group", "failover"));
 
     site.cut(false);

@@ -45,6 +45,8 @@ fn locations_outlive_leaders_restarts_and_snapshots() {
             "london",
             "--name",
             "London, 3rd floor",
+            "--profile",
+            "seed",
             "--timeout",
             "30s",
             "--admins",

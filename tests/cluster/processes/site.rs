@@ -132,7 +132,7 @@ impl Site {
         cert.args(["cert", "location", "london", "--config"]).arg(&site.group.nodes[lead].file);
         let made = cert.arg("--to").arg(&keys).output().unwrap();
         assert!(made.status.success(), "{}", err(&made));
-        site.done(lead, &["edit", "london", "--timeout", timeout]);
+        site.done(lead, &["edit", "london", "--timeout", timeout, "--profile", "seed"]);
         site
     }
 

@@ -124,8 +124,8 @@ fn a_backup_of_another_version_is_refused_by_the_tool_and_by_restore() {
     let fresh = Group::found(1, "echo", SMALL);
     let manifest = to.join("backup.manifest");
     let text = fs::read_to_string(&manifest).unwrap();
-    for version in [0, 10] {
-        let other = text.replacen("quorate backup 9\n", &format!("quorate backup {version}\n"), 1);
+    for version in [0, 11] {
+        let other = text.replacen("quorate backup 10\n", &format!("quorate backup {version}\n"), 1);
         fs::write(&manifest, other).unwrap();
         let expected = format!("backup format {version}, this program reads 1");
         let mut verify = Command::new(env!("CARGO_BIN_EXE_quorate-log"));

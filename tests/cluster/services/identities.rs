@@ -231,7 +231,7 @@ fn only_its_credential_resumes_a_session_and_revocation_ends_it() {
             "anonymous six",
         ]
     );
-    assert!(group.events(follower).contains("identity revoke alice"), "it is audited");
+    assert!(group.events(follower).contains("hold-names revoke alice"), "it is audited");
 }
 
 #[test]

@@ -250,7 +250,7 @@ fn raw_service_skips_a_poison_command_after_its_restart() {
     assert_eq!(seen(&mut caller), expected(&caller));
     assert_eq!(group.status(0).unwrap()["last_panic"]["message"], "poisoned");
     let entry = panics(&group, 0)[0]["entry"].to_string();
-    let trace = out(&group.run(0, "log", &["trace", "--entry", &entry]));
+    let trace = out(&group.run(0, "trace", &["--entry", &entry]));
     assert!(
         trace.lines().any(|line| line.starts_with("panic") && line.contains("poisoned")),
         "{trace}"

@@ -368,7 +368,7 @@ fn site_that_started_empty_stops_and_rejoins() {
     std::fs::remove_dir_all(group.data(0)).unwrap();
     // The active site cannot answer, as if the link were down.
     group.signal(1, "STOP");
-    group.start_node(0);
+    group.start_node_with(0, &["node.bootstrap=true"]);
     assert!(group.run(0, "health", &["--wait", "60"]).status.success());
     group.signal(1, "CONT");
     group.wait_for_event(0, "Q-1422");

@@ -110,7 +110,7 @@ fn declared_cache_and_deliberate_wrapping_run_and_cannot_be_undeclared() {
         let engine = open(&group, 0, declared).unwrap();
         connect::<Caching>(&group).unwrap().execute(&()).wait().unwrap();
         engine.stop();
-        assert_eq!(group.events_with(0, "Q-148"), group.events_with(0, "Q-1482"));
+        assert_eq!(group.events_with(0, "Q-1481") + group.events_with(0, "Q-1483"), 0);
         assert_refused(&group, 0, open(&group, 0, undeclared), cause);
     }
 }

@@ -583,7 +583,7 @@ impl Controller {
                 self.election.handle(now, election::Input::Persisted);
             }
             Record::SetBack(_) if durable => {
-                self.request_stop(Stop::Restart(Restart::NewGeneration))
+                self.request_stop(Stop::Restart(Restart::NewGeneration));
             }
             Record::HardState(_) | Record::SetBack(_) => self.request_stop(Stop::Halt),
             Record::PeerNotes => self.rollbacks.stored(now, durable),

@@ -141,7 +141,12 @@ impl Controller {
         let tail = record.skip.then(|| self.tail());
         match tail {
             Some(tail) => {
-                self.skips.allow(record.entry, tail, self.members.list(), self.levels.in_force())?
+                self.skips.allow(
+                    record.entry,
+                    tail,
+                    self.members.list(),
+                    self.levels.in_force(),
+                )?;
             }
             None => self.skips.allow_cancel(record.entry)?,
         }

@@ -49,7 +49,7 @@ impl ControlThread {
                 }
                 Output::DiscardSnapshot => self.catch_up.snapshot(TransferCommand::Discard),
                 Output::Store(Record::PeerNotes) => {
-                    self.storage.peer_notes.start(self.controller.rollbacks().notes())
+                    self.storage.peer_notes.start(self.controller.rollbacks().notes());
                 }
                 Output::Store(record) => {
                     let durable =

@@ -10,8 +10,8 @@ use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::SharedWords;
 use quorate_io::process::panic_shield::{Shield, install_hook};
 use quorate_machine::service::Service;
-use quorate_machine::service::schema::schema_of;
 use quorate_machine::service::schema::unreadable_types;
+use quorate_machine::service::schema::{BuildSchema, schema_of};
 use quorate_machine::session::State;
 use quorate_sdk::config::Settings;
 
@@ -22,7 +22,7 @@ pub const UNCHECKED_OVERFLOW: &str = "the service was built without overflow che
 
 /// Whether `service` is a typed one that was built without overflow checks, and does not wrap on purpose.
 pub fn wraps_in_silence(service: &impl Service) -> bool {
-    let Some(probe) = schema_of(service).and_then(|build| build.overflow_probe()) else {
+    let Some(probe) = schema_of(service).and_then(BuildSchema::overflow_probe) else {
         return false;
     };
     install_hook();

@@ -99,11 +99,12 @@ fn check_page(group: &Group, address: &str) {
 fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
     for name in metric_names(&dashboard).union(&metric_names(&rules)) {
-        // Only a FIX gateway has the first, a host may deny reading the second, no request was slow,
+        // Only a FIX gateway has the first, a host may deny reading the second, no request was slow or panicked,
         // nobody subscribes, and there is no edge and no location.
         if !name.starts_with("quorate_fix_")
             && !name.ends_with("_error_seconds")
             && !name.ends_with("_slow_request_seconds")
+            && !name.ends_with("_command_panic_info")
             && !name.starts_with("quorate_subscriber_")
             && !name.starts_with("quorate_edge_")
             && !name.ends_with("_modules_failing")
