@@ -457,7 +457,7 @@ def test_gap_stops_the_export_until_it_is_skipped_to_a_dump_or_the_oldest_messag
         eventually(is_gone)
         return published(cluster, "placed", "--from=oldest")[-1]["number"]
 
-    with example("orders", tmp_path, "output.retention_bytes=262144") as cluster:
+    with example("orders", tmp_path, "output.retention_bytes=262144", "output.reader_bytes=0") as cluster:
         place(2)
         export.run(cluster)
         outdated = dump(2)

@@ -394,7 +394,7 @@ def test_values_are_json_and_a_gap_is_announced(tmp_path, export):
         oldest = [cluster.run("subscribe", "--stream=placed", "--from=oldest", "-n1", node=node) for node in NODES]
         return min(int(line.split()[0]) for line in oldest) > 2
 
-    with example("orders", tmp_path, "output.retention_bytes=262144") as cluster:
+    with example("orders", tmp_path, "output.retention_bytes=262144", "output.reader_bytes=0") as cluster:
         execute(cluster, {"Place": order})
         applied_everywhere(cluster)
         export.run(cluster)
