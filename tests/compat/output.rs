@@ -9,10 +9,15 @@ use crate::shapes::{self, INIT_FLAGS, Sample};
 
 #[test]
 fn output_keeps_the_shape_of_the_last_release() {
-    let group = Group::found_with(2, "book", SMALL, |init, _| {
-        init.args(["--nodes", "2"]).args(INIT_FLAGS);
-        Vec::new()
-    });
+    let group = Group::found_with(
+        2,
+        "book",
+        &[SMALL, &["group.durability.follower=memory"]].concat(),
+        |init, _| {
+            init.args(["--nodes", "2"]).args(INIT_FLAGS);
+            Vec::new()
+        },
+    );
     let sample = Sample::start(group, &quorate);
     let printed = eventually("the released shapes", || {
         let printed = sample.shapes();

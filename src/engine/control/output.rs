@@ -55,7 +55,8 @@ pub enum Record {
     /// The pause that began with the log ending here is binding, because peers will rely on it.
     PauseConfirmed(Position),
     /// The proof that this node has never applied the command on which it has panicked, and a binding
-    /// pause before it. Without a proof, the record is not stored, and the node halts.
+    /// pause before it. Without a proof, the record is not stored, and the node halts. If the disk refuses
+    /// it, the driver does not answer, because a halt would lose the proof. The request is then repeated.
     Panic { entry: EntryId, cause: PanicText, since: Position },
     /// A committed skip or resume record.
     Resolution { resolution: Resolution, is_new_skip: bool, ends_pause: bool },

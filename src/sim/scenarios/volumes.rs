@@ -92,7 +92,8 @@ fn loses_entries_after_a_rollback(seed: u64, has_notes: bool) -> bool {
         }
         stage.world.power_off(node, random.next_u64());
         if !has_notes {
-            stage.world.machines[node].files.0.store_peers(&PeerNotes::default());
+            let files = &stage.world.machines[node].files.0;
+            files.store_peers(&PeerNotes { count: files.peers().count, ..PeerNotes::default() });
         }
     }
     stage.run(200 + random.below(300)).unwrap();

@@ -247,7 +247,13 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
     }
     print_service_waits(out, status)?;
     if let Some(entry) = &status.paused_before {
-        line(out, "paused_before", &format!("entry {entry} (Q-1271)"))?;
+        line(
+            out,
+            "paused_before",
+            &format!(
+                "entry {entry}, until every member has paused there; see `quorate status --cluster` (Q-1271)"
+            ),
+        )?;
     }
     if status.skipped_entries > 0 {
         line(out, "skipped_entries", &status.skipped_entries.to_string())?;

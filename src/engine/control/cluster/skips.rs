@@ -46,6 +46,8 @@ struct Pause {
     cause: Option<PanicText>,
     /// The panic was in this process.
     is_own_panic: bool,
+    /// When to store that panic again, if the disk has refused it.
+    retry_at: Option<Nanos>,
     /// A member that has applied the entry.
     applied_by: Option<NodeId>,
 }
@@ -123,6 +125,7 @@ impl Skips {
             confirmed: confirmed.is_some(),
             cause,
             is_own_panic: false,
+            retry_at: None,
             applied_by: None,
         });
         self.last_panic = cause.map(|cause| (entry, cause)).or(self.last_panic);
@@ -276,6 +279,24 @@ impl Skips {
             && report.searched.0 > 0
         {
             outputs.push(Output::Store(Record::PauseConfirmed(since)));
+        }
+        if let Some(Pause {
+            report,
+            since,
+            confirmed: false,
+            cause: Some(cause),
+            is_own_panic: true,
+            retry_at,
+            ..
+        }) = &mut self.pause
+            && retry_at.is_none_or(|at| now >= at)
+            && retry_at.replace(now.plus(INTERVAL_NS)).is_some()
+        {
+            outputs.push(Output::Store(Record::Panic {
+                entry: report.entry,
+                cause: *cause,
+                since: *since,
+            }));
         }
         let Some(Pause { report, confirmed, .. }) = self.pause else { return messages };
         let searched = if confirmed { report.searched } else { Position(0) };

@@ -52,8 +52,8 @@ pub(super) struct Offenders {
     paid_at: Timestamp,
     /// Equals `paid_at` from [`STRIKES`] on.
     barred_until: Timestamp,
-    /// The last anonymous offender was a new one. A client may be evading the bar with new sessions.
-    has_newcomer: bool,
+    /// The last this many anonymous offenders were new ones. A client may be evading the bar with new sessions.
+    newcomers: u64,
     /// Sorted. It allocates only when a command is skipped.
     clients: Vec<Client>,
 }
@@ -71,7 +71,7 @@ impl Offenders {
     }
 
     pub(super) fn delay_anonymous_sessions(&self, time: Timestamp) -> bool {
-        self.has_newcomer && self.bar_any(time)
+        self.newcomers >= STRIKES && self.bar_any(time)
     }
 
     /// A command of `client` with this time is skipped.
@@ -83,6 +83,7 @@ impl Offenders {
     ) {
         if time.0 > self.paid_at.0.saturating_add(DEBT_MAX_NS) {
             self.strikes = 0;
+            self.newcomers = 0;
             self.clients.clear();
         }
         self.clients.retain(|known| known.anonymous_session().is_none_or(&is_open));
@@ -91,7 +92,7 @@ impl Offenders {
             self.clients.insert(place, client);
         }
         if client.anonymous_session().is_some() {
-            self.has_newcomer = found.is_err();
+            self.newcomers = if found.is_err() { self.newcomers + 1 } else { 0 };
         }
         self.total += 1;
         self.strikes += 1;
@@ -118,14 +119,7 @@ impl Offenders {
 
     fn words(&self) -> [u64; 6] {
         let clients = self.clients.len() as u64;
-        [
-            self.total,
-            self.strikes,
-            self.last_at.0,
-            self.paid_at.0,
-            self.has_newcomer.into(),
-            clients,
-        ]
+        [self.total, self.strikes, self.last_at.0, self.paid_at.0, self.newcomers, clients]
     }
 
     /// The clients are left out, so that this takes constant time. They show in the sessions' replies.
@@ -139,9 +133,9 @@ impl Offenders {
     }
 
     pub(super) fn read(reader: &mut dyn Read) -> io::Result<Self> {
-        let [total, strikes, last_at, paid_at, has_newcomer, count] = read_words(reader)?;
+        let [total, strikes, last_at, paid_at, newcomers, count] = read_words(reader)?;
         require(total <= u32::MAX.into() && strikes <= total, "number of skipped commands", total)?;
-        require(has_newcomer <= 1, "mark of a new offender", has_newcomer)?;
+        require(newcomers <= strikes, "number of new offenders", newcomers)?;
         require(count <= strikes.min(SKIPPED_MAX as u64), "number of offenders", count)?;
         let clients = (0..count).map(|_| read_words(reader).map(|[key]| Client(key)));
         let mut offenders = Self {
@@ -150,7 +144,7 @@ impl Offenders {
             last_at: Timestamp(last_at),
             paid_at: Timestamp(paid_at),
             barred_until: Timestamp(0),
-            has_newcomer: has_newcomer == 1,
+            newcomers,
             clients: clients.collect::<io::Result<_>>()?,
         };
         require(offenders.clients.is_sorted(), "order of the offenders", count)?;
@@ -185,6 +179,7 @@ mod tests {
     #[test]
     fn new_anonymous_sessions_wait_only_if_such_sessions_cause_the_panics() {
         assert!(after(STRIKES, Client).delay_anonymous_sessions(at(1599)));
+        assert!(!after(STRIKES, |index| Client(index.max(1))).delay_anonymous_sessions(at(0)));
         assert!(!after(STRIKES, Client).delay_anonymous_sessions(at(1600)));
         assert!(!after(STRIKES, |index| Client(index | IDENTITY)).delay_anonymous_sessions(at(0)));
     }

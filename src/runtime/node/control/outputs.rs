@@ -51,6 +51,15 @@ impl ControlThread {
                 Output::Store(Record::PeerNotes) => {
                     self.storage.peer_notes.start(self.controller.rollbacks().notes());
                 }
+                Output::Store(record @ Record::Panic { entry, cause, since }) => {
+                    let store = || {
+                        self.cluster.skips.pause_after_panic(entry, &cause, since, &mut self.events)
+                    };
+                    if let Some(durable) = self.monitor.probes.vitals.on_disk(store) {
+                        self.controller
+                            .handle(SystemClock.now(), Input::Stored { record, durable });
+                    }
+                }
                 Output::Store(record) => {
                     let durable =
                         Arc::clone(&self.monitor.probes.vitals).on_disk(|| self.store(record));
@@ -93,9 +102,7 @@ impl ControlThread {
                 self.report_store(store_discarded(&self.storage.disk.disk, None))
             }
             Record::Finalizing => self.cluster.levels.store_finalizing_marker(&mut self.events),
-            Record::Panic { entry, cause, since } => {
-                self.cluster.skips.pause_after_panic(entry, &cause, since, &mut self.events)
-            }
+            Record::Panic { .. } => unreachable!("it may get no answer"),
             Record::PauseConfirmed(since) => {
                 self.cluster.skips.confirm_pause(since, &mut self.events)
             }

@@ -34,21 +34,21 @@ impl SkipHandler {
         Ok(unapplied)
     }
 
-    /// Returns whether the node has never applied `entry`, and its pause is durable.
+    /// Returns whether the node has never applied `entry`, and its pause is durable. `None` if the disk fails.
     pub(crate) fn pause_after_panic(
         &mut self,
         entry: EntryId,
         cause: &PanicText,
         since: Position,
         events: &mut EventSink,
-    ) -> bool {
+    ) -> Option<bool> {
         let stored = self.guard.unapplied.pause_after_panic(entry, cause, Some(since));
         match stored {
             Ok(true) => events.apply_paused(entry, true),
             Ok(false) => events.panicked_alone(entry, None),
             Err(_) => {}
         }
-        let is_paused = matches!(stored, Ok(true));
+        let is_paused = stored.as_ref().ok().copied();
         self.report_failure(stored.map(drop), events);
         is_paused
     }

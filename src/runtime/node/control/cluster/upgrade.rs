@@ -23,7 +23,8 @@ const ENABLES: [(u64, &str); 2] = [
     ),
     (
         LEVEL_11,
-        "members that notice a volume that was set back, and keep messages for each other's exporters",
+        "the skipping of commands that panic, session names that continue under a renewed credential, and \
+         members that notice a volume that was set back and keep messages for each other's exporters",
     ),
 ];
 /// What finalizing changes in a cluster whose operator has not chosen the followers' durability level.
