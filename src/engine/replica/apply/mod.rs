@@ -36,6 +36,7 @@ use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_machine::session::{Outcome, Reach, State};
 use quorate_transport::stream::network::Network;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Maximum entries applied in one batch. [`Batch`] also ends it by time.
 const APPLY_ENTRIES_MAX: usize = 4 * RUN_COMMANDS_MAX;
@@ -106,87 +107,91 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn apply_up_to(&mut self, end: Position, now: Now) -> usize {
         let leads = matches!(self.work, Work::Leader(_));
         let mut progress = Progress::begin(self);
-        let mut outcome = Outcome::None;
+        let sequence_before = self.state.sequence();
         let batch = Batch::begin(&self.applier.timing, self.state.sequence());
-        let mut frames = self.log.frames(progress.at, end);
-        while let Some((position, header, payload)) = frames.next() {
-            let kind = header.kind().expect("only verified frames are applied");
-            let frame_end = position.plus(header.frame_span());
-            self.clients.make_reply_room(self.state.sessions_mut());
-            let (replied, count) = if header.is_run() {
-                let before = self.state.sequence();
-                if !progress.has_room_for(header.sequence().0 - before.0) {
-                    break;
-                }
-                let through = progress.hashes.run_end(&header, before, |bug| self.planted(bug));
-                let reach = batch.paces(Reach::new(through, self.applier.output.room()));
-                let (state, other) = (&mut self.state, &mut outcome);
-                let replied = if leads && header.is_mixed_run() {
-                    if before.next() == header.first_sequence() {
-                        self.clients.prefetch(payload);
+        let applied = catch_unwind(AssertUnwindSafe(|| {
+            let mut outcome = Outcome::None;
+            let mut frames = self.log.frames(progress.at, end);
+            while let Some((position, header, payload)) = frames.next() {
+                let kind = header.kind().expect("only verified frames are applied");
+                let frame_end = position.plus(header.frame_span());
+                self.clients.make_reply_room(self.state.sessions_mut());
+                let (replied, count) = if header.is_run() {
+                    let before = self.state.sequence();
+                    if !progress.has_room_for(header.sequence().0 - before.0) {
+                        break;
                     }
-                    let reply = |state: &State<S>, session, command, answer| {
-                        self.clients.reply(state, session, command, answer);
+                    let through = progress.hashes.run_end(&header, before, |bug| self.planted(bug));
+                    let reach = batch.paces(Reach::new(through, self.applier.output.room()));
+                    let (state, other) = (&mut self.state, &mut outcome);
+                    let replied = if leads && header.is_mixed_run() {
+                        if before.next() == header.first_sequence() {
+                            self.clients.prefetch(payload);
+                        }
+                        let reply = |state: &State<S>, session, command, answer| {
+                            self.clients.reply(state, session, command, answer);
+                        };
+                        apply_mixed_run(state, position, &header, payload, reach, other, reply)
+                    } else {
+                        apply_run(state, position, &header, payload, reach, other)
                     };
-                    apply_mixed_run(state, position, &header, payload, reach, other, reply)
+                    progress.at = run::entry_end(position, &header, self.state.sequence()).position;
+                    if progress.at < frame_end {
+                        frames = self.log.frames(position, end);
+                        progress.run_start = position;
+                    }
+                    (replied, self.state.sequence().0 - before.0)
                 } else {
-                    apply_run(state, position, &header, payload, reach, other)
+                    progress.at = frame_end;
+                    let replied = current_entry::during(
+                        position,
+                        &header,
+                        #[inline(always)]
+                        || self.state.apply_entry(kind, &header, payload, &mut outcome),
+                    );
+                    (replied, 1)
                 };
-                progress.at = run::entry_end(position, &header, self.state.sequence()).position;
-                if progress.at < frame_end {
-                    frames = self.log.frames(position, end);
-                    progress.run_start = position;
+                progress.count(&header, count);
+                let at = progress.at;
+                let is_over = batch.ends_with(self.state.sequence());
+                let mark = if self.planted(Mutant::MarkWholeRun) { frame_end } else { at };
+                if self.state.has_collected()
+                    && !self.applier.output.append(&self.state, mark, header.chain())
+                {
+                    progress.pause();
                 }
-                (replied, self.state.sequence().0 - before.0)
-            } else {
-                progress.at = frame_end;
-                let replied = current_entry::during(
-                    position,
-                    &header,
-                    #[inline(always)]
-                    || self.state.apply_entry(kind, &header, payload, &mut outcome),
-                );
-                (replied, 1)
-            };
-            if replied.is_none() && self.state.panics.has_fresh() {
-                if progress.take_back_panic(self, position, &header, count) {
+                let is_traced = self.stages.reached(Stage::Applied, at, &self.shared);
+                if let Some((session, command, answer)) = replied {
+                    if leads
+                        && (at == frame_end || is_over)
+                        && let Some(channel) =
+                            self.clients.reply(&self.state, session, command, answer)
+                        && is_traced
+                    {
+                        self.stages.replies_in(self.clients.channels.sending_end(channel));
+                    }
+                } else {
+                    if let Some(record) = Record::read(kind, payload) {
+                        progress.note_record(self, &record, &batch);
+                        // That call needed the whole core, including the log.
+                        frames = self.log.frames(at, end);
+                    }
+                    progress.note_outcome(&outcome, leads, &self.state, &mut self.counters);
+                    if leads {
+                        self.clients.answer(&self.state, &outcome);
+                    }
+                }
+                let ends_period =
+                    progress.hashes.take(&mut self.state, &mut self.applier.hash_reports);
+                if ends_period || progress.is_done() || is_over {
                     break;
                 }
-                return 0;
             }
-            progress.count(&header, count);
-            let at = progress.at;
-            let is_over = batch.ends_with(self.state.sequence());
-            let mark = if self.planted(Mutant::MarkWholeRun) { frame_end } else { at };
-            if self.state.has_collected()
-                && !self.applier.output.append(&self.state, mark, header.chain())
-            {
-                progress.pause();
-            }
-            let is_traced = self.stages.reached(Stage::Applied, at, &self.shared);
-            if let Some((session, command, answer)) = replied {
-                if leads
-                    && (at == frame_end || is_over)
-                    && let Some(channel) = self.clients.reply(&self.state, session, command, answer)
-                    && is_traced
-                {
-                    self.stages.replies_in(self.clients.channels.sending_end(channel));
-                }
-            } else {
-                if let Some(record) = Record::read(kind, payload) {
-                    progress.note_record(self, &record, &batch);
-                    // That call needed the whole core, including the log.
-                    frames = self.log.frames(at, end);
-                }
-                progress.note_outcome(&outcome, leads, &self.state, &mut self.counters);
-                if leads {
-                    self.clients.answer(&self.state, &outcome);
-                }
-            }
-            let ends_period = progress.hashes.take(&mut self.state, &mut self.applier.hash_reports);
-            if ends_period || progress.is_done() || is_over {
-                break;
-            }
+        }));
+        if let Err(panic) = applied
+            && !progress.take_back_panic(self, panic, sequence_before)
+        {
+            return 0;
         }
         progress.finish(self, &batch, leads, now)
     }

@@ -2,14 +2,16 @@
 
 use super::APPLY_ENTRIES_MAX;
 use super::batch::Batch;
+use super::current_entry;
 use super::hash_reports::BatchHashes;
 use super::pause::Pause;
 use crate::core::{Core, Now, Work};
 use crate::counters::Counters;
 use crate::leader::cluster_stop::stops_group;
-use quorate_base::frame::entry_id::EntryId;
+use core::any::Any;
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::lineage::Succession;
+use quorate_base::frame::panic_text::PanicText;
 use quorate_base::frame::{FrameHeader, Kind, run};
 use quorate_base::link::CoreToControl;
 use quorate_base::types::{Applied, Chain, Position, Sequence, SessionId, Term};
@@ -18,6 +20,7 @@ use quorate_machine::service::Service;
 use quorate_machine::session::Panics;
 use quorate_machine::session::{Outcome, State};
 use quorate_transport::stream::network::Network;
+use std::panic::resume_unwind;
 
 /// An entry that concerns the core, and not only the state machine.
 pub(super) enum Record {
@@ -178,38 +181,40 @@ impl Progress {
         }
     }
 
-    /// The last of the `count` entries that the state has taken from the frame at `position` has
-    /// panicked. Ends the batch before it, and pauses the core. Returns whether the batch has entries.
+    /// Ends the batch, which began after the entry `before`, at a command that has panicked, and pauses
+    /// the core there. Any other panic goes on unwinding. Returns whether the batch has entries.
     #[cold]
     #[inline(never)]
     pub(super) fn take_back_panic(
         &mut self,
         core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
-        position: Position,
-        header: &FrameHeader,
-        count: u64,
+        panic: Box<dyn Any + Send>,
+        before: Sequence,
     ) -> bool {
-        let sequence = core.state.sequence();
-        let index = sequence.0 - header.first_sequence().0;
+        let Some(entry) = current_entry::get().filter(|_| Panics::can_take_back(&core.state))
+        else {
+            resume_unwind(panic)
+        };
+        current_entry::clear();
+        let tail = core.log.tail().position;
+        let frame =
+            core.log.frames(core.applied.0, tail).find(|(at, header, _)| entry.is_in(*at, header));
+        let (position, header, payload) = frame.expect("the entry was being applied");
+        Panics::roll_back(&mut core.state, &header, payload);
+        let previous = Sequence(entry.sequence.0 - 1);
         self.run_start = position;
         self.at = position;
-        if index > 0 {
-            self.at = run::entry_end(position, header, Sequence(sequence.0 - 1)).position;
+        if entry.sequence > header.first_sequence() {
+            self.at = run::entry_end(position, &header, previous).position;
+            self.count(&header, 0);
         }
-        if count > 1 {
-            self.count(header, count - 1);
-        }
+        self.entries = self.entries.max((previous.0 - before.0) as usize);
         // The collected messages are numbered back from the state's sequence, so this comes first.
         if core.state.has_collected() {
             core.applier.output.append(&core.state, self.at, header.chain());
         }
-        let cause = Panics::take_back(&mut core.state).expect("the caller has seen a panic");
-        let entry = EntryId {
-            sequence,
-            position: run::entry_position(position, index),
-            checksum: header.chain(),
-        };
-        core.applier.pause = Some(Pause::after_panic(entry, cause, core.log.tail().position));
+        Panics::take_back(&mut core.state);
+        core.applier.pause = Some(Pause::after_panic(entry, PanicText::of(&*panic), tail));
         self.entries > 0
     }
 

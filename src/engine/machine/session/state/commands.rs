@@ -6,7 +6,8 @@ use core::ops::ControlFlow::{Break, Continue};
 
 use zerocopy::FromBytes;
 
-use super::{Applied, Outcome, Panics, State};
+use super::panics::InApply;
+use super::{Applied, Outcome, State};
 use crate::service::level_scope::LevelScope;
 use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
@@ -19,7 +20,6 @@ use quorate_base::frame::run::Items;
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{ClientSequence, Sequence, SessionId};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The fields of [`Outcome::Replied`].
 type Replied = (SessionId, ClientSequence, Answer);
@@ -29,7 +29,7 @@ enum Stop {
     Replied(ClientSequence, Answer),
     /// The engine has rejected this command, which may halt its session.
     Refused(ClientSequence, Rejection),
-    /// This build cannot apply the command, or has panicked on it.
+    /// This build cannot apply the command.
     Undecided,
 }
 
@@ -285,7 +285,7 @@ impl<S: Service> State<S> {
                             &context,
                             &mut reply,
                             spare_bytes,
-                            (&mut self.panics, &self.feature_level),
+                            &mut self.panics.is_in_apply,
                         )
                     };
                     let length;
@@ -305,12 +305,6 @@ impl<S: Service> State<S> {
                         Err(rejection) => {
                             rarely();
                             self.effects.get_mut().roll_back();
-                            if self.panics.has_fresh() {
-                                self.output.get_mut().forget_rejections();
-                                self.output.get_mut().roll_back();
-                                *other = Outcome::None;
-                                return Break(Stop::Undecided);
-                            }
                             roll_back_output(self.output.get_mut(), self.mutants);
                             if Capability::RejectionDetails.is_enabled_at(self.feature_level) {
                                 reply.add_details(rejection);
@@ -450,23 +444,15 @@ fn transaction<S: Service>(
     context: &Context<'_>,
     reply: &mut Reply<'_>,
     spare_bytes: usize,
-    (panics, feature_level): (&mut Panics, &u64),
+    is_in_apply: &mut bool,
 ) -> Result<(), Rejection> {
     service.begin();
-    let applied = catch_unwind(AssertUnwindSafe(
-        #[inline(always)]
-        || match kind {
-            Kind::CommandBatch => apply_batch(service, context, bytes, reply),
-            _ => service.apply(context, bytes, reply),
-        },
-    ));
-    let result = match applied {
-        Ok(result) => result,
-        Err(payload) => {
-            panics.catch(payload, *feature_level);
-            Err(Rejection::SKIPPED)
-        }
+    let in_apply = InApply(is_in_apply);
+    let result = match kind {
+        Kind::CommandBatch => apply_batch(service, context, bytes, reply),
+        _ => service.apply(context, bytes, reply),
     };
+    core::mem::forget(in_apply);
     let result = result
         .and_then(|()| (reply.length() <= spare_bytes).then_some(()).ok_or(Rejection::REPLY_SPACE));
     match result {

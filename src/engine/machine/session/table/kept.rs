@@ -321,6 +321,22 @@ impl OpenSession<'_> {
         }
         result
     }
+
+    /// Counts the replies before `command` that a call of [`Self::record`] had kept when a panic ended it.
+    #[cold]
+    pub(in crate::session) fn finish_record(&mut self, command: ClientSequence, time: Timestamp) {
+        let count = command.0 - 1 - self.slot.info.last.0;
+        if count == 0 {
+            return;
+        }
+        self.record(count, time, |recorder| {
+            for kept in &mut recorder.places {
+                recorder.spare_chunks -= kept.chunks();
+                recorder.digests = recorder.digests.wrapping_add(kept.digest);
+            }
+        });
+        self.slot.long_through = self.slot.info.last.0;
+    }
 }
 
 impl Sessions {
