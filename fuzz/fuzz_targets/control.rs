@@ -22,10 +22,12 @@ use quorate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram,
 use quorate::control::monitor::disk::DiskSettings;
 use quorate::control::output::Output;
 use quorate::control::program_message;
+use quorate::control::rollback::RollbackStart;
 use quorate::frame::history::{Compared, HistoryFacts};
 use quorate::frame::levels::NEWEST_LEVEL;
 use quorate::frame::lineage::Stamp;
 use quorate::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate::link::InitialDurability;
 use quorate::link::{ControlToCore, CoreToControl, Durability, DurabilityLevel, SharedWords};
 use quorate::mutants::Mutants;
 use quorate::types::{
@@ -194,5 +196,15 @@ fn settings() -> ControllerSettings {
         modes: Default::default(),
         ancestry: Default::default(),
         disk: DiskSettings { low_bytes: 0, full_bytes: 0, stall_ns: 3600 * Nanos::SECOND },
+        durability: InitialDurability::chosen(Durability {
+            leader: DurabilityLevel::Disk,
+            follower: DurabilityLevel::Memory,
+        }),
+        rollback: RollbackStart {
+            instance: 1,
+            incarnation: Incarnation(1),
+            notes: Default::default(),
+            tail: quorate::types::Position(0),
+        },
     }
 }

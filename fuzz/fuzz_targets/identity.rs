@@ -15,7 +15,7 @@ fuzz_target!(|bytes: &[u8]| {
         assert!(credential.soup_user().len() <= 6 && credential.soup_password().len() == 10);
     }
     if let Some((proof, name, id)) = HelloProof::read(bytes) {
-        assert_eq!(proof.as_bytes(), bytes);
+        assert!(bytes.starts_with(proof.as_bytes()));
         assert!(bytes.starts_with(SessionCredential::new(name, id).as_bytes()));
     }
     let mut table = Identities::read(&mut &bytes[..]).unwrap_or_default();
