@@ -296,9 +296,9 @@ def test_replaced_credential_ends_its_tokens_and_sessions(payments, gateway):
     session.execute(command)
     issue(payments, "--replace", "dave")
     assert problem(session.put(1, command)) == "401 unauthorized stop unknown"
-    # The session's name has started again at 0, which must not make the command new.
+    # The session's name has kept its number, so the command is not new.
     session.caller = gateway.caller("dave")
-    assert problem(session.put(1, command)) == "404 no-session reconcile unknown"
+    assert problem(session.put(1, command)) == "410 reply-gone reconcile used"
 
 
 def test_stream_starts_and_resumes_where_it_is_told(session, alice):
