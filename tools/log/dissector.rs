@@ -265,7 +265,7 @@ mod tests {
         };
         assert_eq!(of("datagram.kind").len(), 15);
         assert_eq!(of("control.kind")[..3], ["Announce", "Lead", "Following"]);
-        assert_eq!(of("control.kind").len(), 14, "{:?}", of("control.kind"));
+        assert_eq!(of("control.kind").len(), 24, "{:?}", of("control.kind"));
         assert_eq!(of("frame.kind").len(), Kind::ALL.len());
         assert_eq!(of("refuse.reason")[0], "NoQuorum");
     }
