@@ -293,7 +293,7 @@ fn every_data_directory_is_free_after_a_stop_of_the_cluster() {
 }
 
 #[test]
-fn recovery_keeps_a_later_revocation_on_request() {
+fn recovery_keeps_a_later_revocation() {
     crate::group::allow_forked_histories();
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let folder = group.path().display().to_string();
@@ -302,8 +302,8 @@ fn recovery_keeps_a_later_revocation_on_request() {
     said(&group, 0, "identity", &["revoke", "mallory"], 0);
     group.stop_all();
     let backup = back_up(&group, "backup");
-    let args = ["--from", &backup, "--to-entry", &point, "--keep-revocations", "--yes"];
-    let plan = said(&group, 0, "recover", &args[..4], 1);
+    let args = ["--from", &backup, "--to-entry", &point, "--yes"];
+    let plan = said(&group, 0, "recover", &[&args[..4], &["--keep-revocations=false"]].concat(), 1);
     assert!(plan.contains("undoes     the revocation of mallory"), "{plan}");
     let plan = said(&group, 0, "recover", &args, 0);
     assert!(plan.contains("repeats    the revocation of mallory"), "{plan}");

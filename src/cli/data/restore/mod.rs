@@ -70,9 +70,10 @@ pub struct SourceFlags {
     #[arg(value_name = "ID", value_parser = identity)]
     #[allow(clippy::option_option)] // a flag with an optional value
     pub(super) as_new_group: Option<Option<GroupId>>,
-    /// Repeat the later revocations of credentials and grants, before any client can connect
-    #[arg(long, requires = "from")]
-    keep_revocations: bool,
+    /// Repeat the later revocations of credentials and grants before any client can connect [default: true]
+    #[arg(long, requires = "from", value_name = "BOOL")]
+    #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    keep_revocations: Option<bool>,
     #[command(flatten)]
     pace: PaceFlags,
 }
@@ -87,7 +88,7 @@ pub fn for_drill(args: &DrillArgs, program: &dyn Program) -> Outcome {
     let source = &SourceFlags {
         point: args.point.clone(),
         as_new_group: Some(None),
-        keep_revocations: false,
+        keep_revocations: Some(false),
         pace: args.pace.clone(),
     };
     let confirmation = Confirmation { yes: true, json: true };
@@ -210,8 +211,13 @@ impl Job<'_> {
             }
         })?;
         self.check_fit(&from, Some(plan.contents.service_version))?;
-        if self.source.keep_revocations {
-            plan.keep_revocations();
+        // A node that rejoins gets the revocations from the cluster.
+        if self.source.keep_revocations.unwrap_or_else(|| self.recovers())
+            && !plan.keep_revocations()
+        {
+            let why = "more revocations follow that point than a restore can repeat";
+            return Err(Failure::refused(why)
+                .hint("add --keep-revocations=false, and revoke those credentials again"));
         }
         let mut directories = witnesses.iter().chain(&sources);
         let in_snapshot =

@@ -19,7 +19,9 @@ use quorate_base::types::{Generation, Sequence};
 
 /// The most decisions of one kind that are kept, so that a frequent kind cannot hide a rare one.
 const OF_A_KIND_MAX: usize = 100;
-const REVOCATION: &str = "revocation";
+/// A restore repeats revocations, so it keeps all of them up to this many decisions.
+const WITH_REVOCATIONS_MAX: usize = 1 << 20;
+pub(super) const REVOCATION: &str = "revocation";
 const GENERATION: &str = "generation";
 
 /// An operator's decision, such as a revocation.
@@ -127,6 +129,10 @@ pub struct Decisions {
 
 impl Decisions {
     pub(super) fn add(&mut self, mut new: Decision) {
+        if new.kind == REVOCATION && self.listed.len() < WITH_REVOCATIONS_MAX {
+            self.listed.insert(new);
+            return;
+        }
         let is_same_generation = |it: &&Decision| it.kind == GENERATION && it.what == new.what;
         if let Some(known) = self.listed.iter().find(is_same_generation).cloned() {
             self.listed.remove(&known);

@@ -194,11 +194,12 @@ impl<'a, D: Disk> Plan<'a, D> {
     }
 
     /// Makes the restore append the listed revocations. Each names its credential, so it has no
-    /// effect on any other.
-    pub fn keep_revocations(&mut self) {
+    /// effect on any other. Returns false if there are more than are listed.
+    pub fn keep_revocations(&mut self) -> bool {
         let Undone { decisions, repeated, .. } = &mut self.undone;
         repeated.extend(decisions.listed.iter().filter(|it| it.revocation.is_some()).cloned());
         decisions.listed.retain(|it| it.revocation.is_none());
+        !decisions.omitted.contains(decisions::REVOCATION)
     }
 }
 
