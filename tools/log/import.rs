@@ -31,6 +31,7 @@ use quorate::types::{
 
 use crate::export::EXPORT_VERSION;
 use crate::parse;
+use std::os::unix::fs::OpenOptionsExt;
 
 /// Longest line: an entry's payload in hexadecimal, the decoded payload, and the other fields.
 const LINE_BYTES_MAX: usize = 8 * FRAME_BYTES_MAX;
@@ -389,7 +390,8 @@ impl LogWriter {
             return Ok(segment);
         }
         let path = self.directory.join(segment_name(self.header.before.position));
-        let mut segment = BufWriter::new(File::create_new(path)?);
+        let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+        let mut segment = BufWriter::new(file);
         segment.write_all(&self.header.encode())?;
         Ok(segment)
     }

@@ -33,6 +33,7 @@ use crate::peer;
 use crate::render::json_line;
 use crate::select::{Selection, Stretch};
 use crate::walk::{Step, start_at, walk};
+use std::os::unix::fs::OpenOptionsExt;
 
 /// Bytes copied at a time.
 const PIECE_BYTES: u64 = 1024 * 1024;
@@ -206,7 +207,8 @@ fn copy(
         cut_epoch: CutEpoch(0),
     };
     let (from, to) = (piece.before.position, piece.end.position);
-    let mut file = File::create(path)?;
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     allocate_as_written(&file);
     file.write_all(&header.encode())?;
     let mut buffer = vec![0; PIECE_BYTES as usize];

@@ -22,7 +22,7 @@ pub(crate) struct EventFile {
 impl EventFile {
     pub(crate) fn open(directory: &Path) -> io::Result<Self> {
         let path = directory.join(EVENTS_NAME);
-        let file = Owner::of_node(directory).open(File::options().append(true), &path, 0o666)?;
+        let file = Owner::of_node(directory).open(File::options().append(true), &path, 0o660)?;
         Ok(Self { directory: directory.to_owned(), file })
     }
 

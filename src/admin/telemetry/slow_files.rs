@@ -226,7 +226,7 @@ impl SlowFiles {
     fn write(&mut self, index: usize, records: &[&SlowRecord]) -> io::Result<()> {
         let path = self.directory.join(FILES[index].0);
         let owner = Owner::of_node(&self.directory);
-        let file = owner.open(File::options().read(true).write(true), &path, 0o666)?;
+        let file = owner.open(File::options().read(true).write(true), &path, 0o660)?;
         if self.numbers[index].is_none() {
             let stored = SlowRecord::of_file(&file)?;
             self.numbers[index] = stored.iter().map(|it| it.number.wrapping_add(1)).max();

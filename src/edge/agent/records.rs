@@ -224,7 +224,7 @@ fn write(path: &Path, frames: impl Iterator<Item = EdgeFrame>) -> io::Result<()>
     frames.for_each(|frame| frame.append(&mut bytes));
     let sum = crc32c(0, &bytes);
     bytes.extend_from_slice(&sum.to_le_bytes());
-    Owner::default().replace(&path.with_extension("new"), path, 0o666, &bytes)
+    Owner::default().replace(&path.with_extension("new"), path, 0o600, &bytes)
 }
 
 #[cfg(test)]

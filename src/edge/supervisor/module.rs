@@ -17,6 +17,7 @@ use super::states::parse_state;
 use quorate_base::frame::locations::RecordId;
 use quorate_handoff::Token;
 use quorate_io::process::contain;
+use std::os::unix::fs::OpenOptionsExt;
 
 /// A longer line of a module's output is split.
 const LINE_BYTES_MAX: usize = 4096;
@@ -254,7 +255,7 @@ struct Log {
 
 impl Log {
     fn open(path: PathBuf) -> io::Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).open(&path)?;
+        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path, file, bytes })
     }

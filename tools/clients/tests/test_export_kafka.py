@@ -446,6 +446,7 @@ def test_unsuitable_topics_are_refused(sequencer, export):
 def test_tls_and_sasl_settings_pass_through_and_no_secret_is_printed(fresh, export, tmp_path):
     def run(code, *lines):
         (tmp_path / "settings").write_text("\n".join(lines))
+        (tmp_path / "settings").chmod(0o600)
         flags = [f"--kafka={export.broker.secure_address}", f"--kafka-settings={tmp_path / 'settings'}"]
         said = export.run(fresh, *flags, code=code)
         assert "sesame" not in said
@@ -496,6 +497,10 @@ def test_each_sink_needs_only_its_own_library(flag, other, tmp_path):
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_settings_file_may_come_from_any_editor(encoding, tmp_path):
     (tmp_path / "settings").write_bytes("# TLS\r\n\r\n sasl.password = a=#é \r\nclient.id=x".encode(encoding))
+    (tmp_path / "settings").chmod(0o644)
+    with pytest.raises(quorate.InvalidError, match="chmod 600"):
+        read_settings(tmp_path / "settings")
+    (tmp_path / "settings").chmod(0o600)
     assert read_settings(tmp_path / "settings") == {"sasl.password": "a=#é", "client.id": "x"}
 
 

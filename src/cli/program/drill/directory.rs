@@ -21,6 +21,7 @@ use quorate_journal::backup::MANIFEST_NAME;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 use crate::failure::Failure;
+use std::os::unix::fs::OpenOptionsExt;
 
 pub(super) const MARKER_NAME: &str = "quorate.drill";
 const MARKER_TEXT: &str =
@@ -94,7 +95,7 @@ impl Membership {
 
     /// Opens the file for the service's events, which all nodes append to.
     pub(crate) fn event_file(&self) -> io::Result<File> {
-        File::options().create(true).append(true).open(self.directory.join(EVENTS_NAME))
+        File::options().create(true).append(true).mode(0o600).open(self.directory.join(EVENTS_NAME))
     }
 
     /// A command for this program. Its stdin is the locked marker, so that the new process belongs

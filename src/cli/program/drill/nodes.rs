@@ -13,6 +13,7 @@ use quorate_data::node::admin::Admin;
 use super::directory::Membership;
 use super::files::Node;
 use crate::failure::Failure;
+use std::os::unix::fs::OpenOptionsExt;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How much of a failed node's output is shown.
@@ -35,7 +36,13 @@ impl<'a> Started<'a> {
     pub(super) fn start(&mut self, node: &'a Node) -> Result<(), Failure> {
         let path = output_file(node);
         let failed = |error| Failure::file(&path, error);
-        let output = File::create(&path).map_err(failed)?;
+        let output = File::options()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(failed)?;
         let mut command = self.drill.command()?;
         command.args(["node", "--config"]).arg(&node.file);
         command.stdout(output.try_clone().map_err(failed)?).stderr(output);

@@ -1,7 +1,9 @@
 """Reads the file of `--kafka-settings`. No error repeats a line, because any line may have a secret."""
 
 import codecs
+import os
 import re
+import stat
 
 from .._errors import InvalidError
 
@@ -37,7 +39,15 @@ def read_settings(path: str) -> dict[str, str]:
         if key in settings:
             raise InvalidError(f"{place}: {key} is set twice")
         settings[key] = value
+    if any(value and _SECRET_KEY.search(key) for key, value in settings.items()):
+        _check_private(path)
     return settings
+
+
+def _check_private(path: str) -> None:
+    mode = stat.S_IMODE(os.stat(path).st_mode)
+    if mode & stat.S_IRWXO:
+        raise InvalidError(f"{path} has a secret, but mode {mode:04o} gives every user access; run `chmod 600` on it")
 
 
 def without_secrets(text: str, settings: dict[str, str]) -> str:
