@@ -29,9 +29,8 @@ pub(super) struct Uplink {
 impl Uplink {
     /// It reads files and may wait for DNS, so the event loop must not call it.
     pub(super) fn new(client: &ClientConfig) -> core::result::Result<Self, ConnectError> {
-        let (settings, mut client) = (channel_settings(client), client.clone());
-        // Each session proves its own identity, and the channel needs none.
-        (client.credential_file, client.resume) = (None, None);
+        let settings = channel_settings(client);
+        let client = client.for_channel();
         Ok(Self { host: client.polled_client()?.into_gateway(), settings, owners: Vec::new() })
     }
 

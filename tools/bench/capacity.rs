@@ -101,7 +101,7 @@ pub(crate) struct CapacityArgs {
     /// Skip the unpacked and the packed baseline
     #[arg(long)]
     no_floor: bool,
-    /// Also measure a cluster with AES-256-GCM encryption in each round, and print the ratio
+    /// Measure each round without encryption and with it, and print the ratio
     #[arg(long)]
     encryption: bool,
     /// Give each node and the client a network namespace with a 1,500-byte link; needs root
@@ -135,7 +135,7 @@ struct Case {
     retains: bool,
     /// Why the batched baseline is not measured.
     floor_skipped: Option<String>,
-    /// With `--encryption`, per round: commands per second, and their ratio to the default mode's.
+    /// With `--encryption`, per round: commands per second, and their ratio to the unencrypted rate.
     encrypted: Option<Vec<[f64; 2]>>,
 }
 
@@ -185,7 +185,10 @@ fn run_on(args: &CapacityArgs, fleet: &Fleet, stop: &AtomicBool) -> Result<bool,
     for case in &cases {
         println!("{}", case.to_text());
         if let [Some(rate), Some(ratio)] = case.encrypted_medians() {
-            println!("{:>7}encrypted: {rate:.0} commands/s, {ratio:.2} of the default mode", "");
+            println!(
+                "{:>7}encrypted: {rate:.0} commands/s, {ratio:.2} of the unencrypted rate",
+                ""
+            );
         }
         if let Some(why) = &case.floor_skipped {
             println!("{:>7}floor skipped: {why}", "");
@@ -296,7 +299,8 @@ impl Case {
         let sessions = self.load.sessions + usize::from(self.load.gateway);
         let sessions_max = ("group.sessions_max", sessions.max(SESSIONS_DEFAULT).to_string());
         let also = settings.also.iter().cloned().chain([sessions_max]).collect();
-        let settings = &GroupSettings { also, ..settings.clone() };
+        let encrypt = self.encrypted.as_ref().map(|_| false);
+        let settings = &GroupSettings { encrypt, also, ..settings.clone() };
         // The two modes take turns at going first.
         let encrypts_first = self.rounds.len() % 2 == 1;
         let early = if encrypts_first { self.encrypted_rate(settings, plan, stop)? } else { None };
@@ -356,7 +360,7 @@ impl Case {
         if self.encrypted.is_none() {
             return Ok(None);
         }
-        let group = Group::start(&GroupSettings { encrypt: true, ..settings.clone() })?;
+        let group = Group::start(&GroupSettings { encrypt: Some(true), ..settings.clone() })?;
         let nodes = settings_of(&group, settings.nodes)?;
         let measured = self.measure(&group, &nodes, plan, stop);
         group.check()?;

@@ -191,7 +191,7 @@ impl FailoverArgs {
             nodes: self.nodes,
             fleet: Fleet::here(),
             transport: self.transport.clone(),
-            encrypt: false,
+            encrypt: None,
             durability: levels(&self.durability),
             idle: self.idle.clone(),
             allowed: allowed_cpus(),

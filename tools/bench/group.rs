@@ -46,8 +46,8 @@ pub(crate) struct GroupSettings {
     pub(crate) fleet: Fleet,
     /// `unicast`, `multicast` or `auto`.
     pub(crate) transport: String,
-    /// Datagrams are encrypted.
-    pub(crate) encrypt: bool,
+    /// Whether datagrams are encrypted. `None` takes the program's default.
+    pub(crate) encrypt: Option<bool>,
     /// Durability levels of the leader and of the followers.
     pub(crate) durability: [String; 2],
     /// The idle strategy of the core threads.
@@ -403,7 +403,7 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     if is_volatile(&settings.dir) || program_beside().is_ok_and(|own| own == settings.program) {
         command.args(["--set", "disk.allow_tmpfs=true"]);
     }
-    command.args(settings.encrypt.then_some("--encrypt"));
+    command.args(settings.encrypt.map(|is_on| if is_on { "--encrypt" } else { "--encrypt=off" }));
     launcher::set(&mut command, settings.pairs().map(|(key, value)| setting(key, value)));
     launcher::run("quorate init", command.arg("--dir").arg(dir)).map(drop)
 }

@@ -132,7 +132,7 @@ impl GroupArgs {
             dir: self.dir.clone().unwrap_or_else(temporary_directory_on_disk),
             nodes,
             transport: self.transport.clone(),
-            encrypt: false,
+            encrypt: None,
             durability: levels(&self.durability),
             idle: self.idle.clone(),
             allowed: allowed_cpus(),

@@ -112,11 +112,13 @@ impl fmt::Display for Obstacle {
         match *self {
             Self::WrongKey => f.write_str(
                 "the nodes are running but do not accept this client's key: it was removed, or is \
-                 another cluster's. Replace keys.file or key_file with `quorate key clients`",
+                 another cluster's. Replace keys.file or key_file with `quorate key clients`, or write all \
+                 of the client's files again with `quorate config client --dir`",
             ),
             Self::BadCredential => f.write_str(
                 "the leader does not accept this credential: it was revoked, replaced or altered, \
-                 or the session to take over was opened with another; check `quorate identity list`",
+                 or the session to take over was opened with another; check `quorate identity list`. \
+                 A session without a credential needs key_file in the client file",
             ),
             Self::NamesSuspended => f.write_str(
                 "the session names of this identity are suspended, because its credential was \

@@ -36,7 +36,7 @@ use quorate_transport::channel::redirect::parse_redirect;
 use quorate_transport::channel::reply_time::ReplyTime;
 use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_FORWARD, FLAG_LANE,
-    FLAG_OFFERS_AEGIS, RefuseBody, RefuseReason, WelcomeBody, parse,
+    FLAG_OFFERS_AEGIS, FLAG_UNSEALED, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -91,6 +91,8 @@ pub(super) struct Session {
     pub(super) wants_confirmation: bool,
     /// The last channel went through a follower.
     pub(super) forwarded: bool,
+    /// The network protects this client's datagrams with the key of its credential.
+    has_own_key: bool,
     pub(super) protocol: Protocol,
     pub(super) random: Prng,
     template: DatagramHeader,
@@ -138,6 +140,7 @@ impl Session {
         Self {
             phase: Phase::Searching(Search::new(Nanos(0), epoch, None, settings.forward_after_ns)),
             forwarded: false,
+            has_own_key: false,
             no_quorum: None,
             no_space: None,
             resends_until: None,
@@ -411,6 +414,10 @@ impl Session {
                 if let Some(mac) = mac {
                     self.end.protect(mac);
                 }
+                // Under a shared key, another client could have set the flag.
+                if self.has_own_key && header.flags & FLAG_UNSEALED != 0 {
+                    self.end.unseal();
+                }
             }
             DatagramKind::Redirect => {
                 let leader = parse_redirect(body).ok()?;
@@ -650,6 +657,7 @@ impl Session {
         if let Ask::Through(_) = ask {
             header.flags |= FLAG_FORWARD;
         }
+        self.has_own_key = network.credential_of(self.end.peer()).is_some();
         if network.offers_aegis() {
             header.flags |= FLAG_OFFERS_AEGIS;
         }

@@ -47,8 +47,8 @@ use quorate_transport::auth::proof::HelloProof;
 use quorate_transport::channel::claimant::Claimant;
 use quorate_transport::stream::datagram::HELLO_NAME_BYTES_MAX;
 use quorate_transport::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_OFFERS_AEGIS, MatchAnswer, MatchRequest,
-    NakRange, StatusBody, parse,
+    DatagramHeader, DatagramKind, FLAG_LANE, FLAG_OFFERS_AEGIS, FLAG_OWN_KEY, MatchAnswer,
+    MatchRequest, NakRange, StatusBody, parse,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -561,8 +561,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.counters.dropped_garbage += 1;
                 return;
             };
+            let has_own_key =
+                header.flags & FLAG_OWN_KEY != 0 || self.network.credential_of(from).is_some();
             let hello = HelloBytes {
-                key_id: header.key_id,
+                key_id: if has_own_key { 0 } else { header.key_id },
+                has_own_key,
                 offers_aegis: header.flags & FLAG_OFFERS_AEGIS != 0,
                 ..HelloBytes::copy(claimant, body)
             };
@@ -758,8 +761,10 @@ pub(super) struct HelloBytes {
     bytes: [u8; HELLO_BYTES_MAX],
     length: usize,
     pub(super) claimant: Claimant,
-    /// The id of the client key that signed it. 0 without keys, and behind a gateway.
+    /// The id of the shared client key that signed it. 0 without that key, and behind a gateway.
     pub(super) key_id: u8,
+    /// The sender, or its gateway, has only a credential's key. It cannot open an anonymous session.
+    pub(super) has_own_key: bool,
     pub(super) offers_aegis: bool,
 }
 
@@ -771,8 +776,12 @@ impl HelloBytes {
         let length = body.len().min(HELLO_BYTES_MAX);
         let mut bytes = [0; HELLO_BYTES_MAX];
         bytes[..length].copy_from_slice(&body[..length]);
-        Self { bytes, length, claimant, key_id: 0, offers_aegis: false }
+        Self { bytes, length, claimant, key_id: 0, has_own_key: false, offers_aegis: false }
     }
+    pub(super) fn of_sender(self, has_own_key: bool) -> Self {
+        Self { has_own_key, ..self }
+    }
+
     /// The nonce that identifies the client, or 0 if the body is too short.
     pub(super) fn nonce(&self) -> u64 {
         self.bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))

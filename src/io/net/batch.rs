@@ -11,6 +11,8 @@ use arrayvec::ArrayVec;
 use socket2::{MsgHdr, SockAddr, Socket};
 use zerocopy::{Immutable, IntoBytes};
 
+use super::cipher::short::{KeyChoice, ShortCipher};
+use super::cipher::suite::Suite;
 use super::cipher::{Cipher, OVERHEAD_BYTES};
 use super::udp::NetworkCounters;
 use super::unsent::Unsent;
@@ -40,6 +42,12 @@ pub(super) struct Batcher {
     /// Error number of the last send that failed.
     errno: Option<i32>,
     control: SegmentControl,
+}
+
+/// The envelope, key and cipher of a train.
+pub(super) enum Encryptor<'a> {
+    Long(&'a mut Cipher, KeyKind),
+    Short(&'a mut ShortCipher, KeyChoice, Suite),
 }
 
 /// The control message that says how long the datagrams of a train are.
@@ -118,19 +126,25 @@ impl Batcher {
     pub(super) fn next_encrypted_train<'a>(
         &mut self,
         guard: &mut Authenticator,
-        cipher: &mut Cipher,
+        mut encryptor: Encryptor<'_>,
         header: &DatagramHeader,
         unsent: &mut Unsent<'a>,
     ) -> Train<'a> {
-        let train = self.plan_train(unsent, OVERHEAD_BYTES);
+        let overhead_bytes = match &encryptor {
+            Encryptor::Long(..) => OVERHEAD_BYTES,
+            Encryptor::Short(_, key, _) => key.overhead_bytes(),
+        };
+        let train = self.plan_train(unsent, overhead_bytes);
         let head = &mut self.seams[..train.head_bytes];
         for datagram in self.ciphertext[..train.total_bytes()].chunks_mut(train.segment_bytes()) {
             let (_, body) = unsent.take(guard, header, train.each, head);
-            cipher.encrypt_pieces(
-                KeyKind::of(header),
-                core::iter::once(&*head).chain(body),
-                datagram,
-            );
+            let parts = core::iter::once(&*head).chain(body);
+            match &mut encryptor {
+                Encryptor::Long(cipher, kind) => cipher.encrypt_pieces(*kind, parts, datagram),
+                Encryptor::Short(cipher, key, suite) => {
+                    cipher.encrypt(*key, *suite, parts, datagram);
+                }
+            }
         }
         Train { encrypted: true, ..train }
     }

@@ -1,4 +1,5 @@
-//! Encrypts datagrams with AES-256-GCM (docs/internals/formats.md).
+//! Encrypts datagrams with AES-256-GCM in the long envelope, which every release reads (docs/internals/formats.md).
+//! Peers that have offered AEGIS get the [`short`] envelope instead.
 //!
 //! ```text
 //! envelope (36 bytes, authenticated) | ciphertext of the whole datagram | GCM tag (16 bytes)
@@ -9,6 +10,9 @@
 //! rises with every encryption. Nothing allocates or makes a system call after construction.
 
 mod key_cache;
+mod recent;
+pub mod short;
+pub mod suite;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +25,8 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use self::key_cache::KeyCache;
+pub(super) use self::recent::Recent;
+use self::suite::Suite;
 use crate::random::random_u64;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_transport::auth::authenticator::KeyRefusal;
@@ -57,7 +63,7 @@ pub struct Envelope {
     pub version: u8,
     /// 0 for a group key, 1 for a client key.
     pub key_kind: u8,
-    /// Bit 0, on the control port: the sender's key file turns encryption on.
+    /// Bit 0, on the control port: the sender's key file turns encryption on. Bits 1 and 2: the [`Suite`] that it offers.
     pub flags: u8,
     /// Id of the shared key.
     pub key_id: u8,
@@ -149,6 +155,12 @@ pub struct Decrypted {
     pub kind: KeyKind,
     /// The sender's key file turns encryption on. Only control datagrams say so.
     pub configured: bool,
+    /// The fastest cipher that the sender offers.
+    pub offer: Suite,
+    /// The sending node, or 65535 for a client.
+    pub node: u16,
+    /// The place of the credential whose own key a client has used. See [`short::ShortCipher::credential`].
+    pub holder: Option<short::Holder>,
     /// Where the original datagram lies in the buffer.
     pub plaintext: Range<usize>,
 }
@@ -185,11 +197,11 @@ impl Cipher {
             Port::Control(node) => (node.0, [128, 0]),
             Port::Client => (NODE_NONE, [0, 32]),
         };
-        let salt = (u128::from(random_u64()) << 64) | u128::from(random_u64());
+
         let mut cipher = Self {
             group,
             node,
-            salt: salt.to_le_bytes(),
+            salt: draw_salt().to_le_bytes(),
             counter: 0,
             flags: 0,
             shared: Default::default(),
@@ -211,7 +223,12 @@ impl Cipher {
 
     /// Sets [`Decrypted::configured`] for the receivers of later datagrams.
     pub const fn set_configured(&mut self, configured: bool) {
-        self.flags = if configured { FLAG_CONFIGURED } else { 0 };
+        self.flags = self.flags & !FLAG_CONFIGURED | if configured { FLAG_CONFIGURED } else { 0 };
+    }
+
+    /// Sets [`Decrypted::offer`] for the receivers of later datagrams.
+    pub const fn set_offer(&mut self, offer: Suite) {
+        self.flags = self.flags & FLAG_CONFIGURED | offer.as_offer();
     }
 
     /// Fills `datagram` with the encryption of the concatenated `parts`, which must be
@@ -252,12 +269,7 @@ impl Cipher {
         let (clear, rest) = datagram.split_at_mut(ENVELOPE_BYTES);
         let (text, tag) = rest.split_at_mut(rest.len() - GCM_TAG_BYTES);
         clear.copy_from_slice(envelope.as_bytes());
-        let mut end = 0;
-        for part in parts {
-            text[end..end + part.len()].copy_from_slice(part);
-            end += part.len();
-        }
-        assert_eq!(end, text.len(), "the parts fill the datagram");
+        join(parts, text);
         let sealed = sending.key.seal_in_place_separate_tag(nonce(counter), Aad::from(clear), text);
         tag.copy_from_slice(sealed.expect("a datagram is shorter than GCM's limit").as_ref());
     }
@@ -311,12 +323,35 @@ impl Cipher {
         }
         envelope.key_id = 0;
         let configured = envelope.flags & FLAG_CONFIGURED != 0;
-        Ok(Decrypted { kind, configured, plaintext: ENVELOPE_BYTES..end })
+        let offer = Suite::offered_in(envelope.flags);
+        let node = envelope.node.get();
+        Ok(Decrypted {
+            kind,
+            configured,
+            offer,
+            node,
+            holder: None,
+            plaintext: ENVELOPE_BYTES..end,
+        })
     }
+}
+
+/// Copies `parts` into `text`, which they must fill.
+fn join<'a>(parts: impl IntoIterator<Item = &'a [u8]>, text: &mut [u8]) {
+    let mut end = 0;
+    for part in parts {
+        text[end..end + part.len()].copy_from_slice(part);
+        end += part.len();
+    }
+    assert_eq!(end, text.len(), "the parts fill the datagram");
 }
 
 fn nonce(counter: u64) -> Nonce {
     let mut bytes = [0; 12];
     bytes[..8].copy_from_slice(&counter.to_le_bytes());
     Nonce::assume_unique_for_key(bytes)
+}
+
+fn draw_salt() -> u128 {
+    (u128::from(random_u64()) << 64) | u128::from(random_u64())
 }

@@ -174,6 +174,10 @@ impl<N: Network> Network for FaultyNetwork<N> {
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.inner.set_members(members);
     }
+    fn credential_of(&self, peer: SocketAddr) -> Option<u64> {
+        self.inner.credential_of(peer)
+    }
+
     fn offers_aegis(&self) -> bool {
         self.inner.offers_aegis()
     }

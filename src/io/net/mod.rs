@@ -6,6 +6,7 @@ pub mod error;
 pub mod eviction;
 pub mod faults;
 pub mod interface;
+pub(crate) mod labelled;
 pub mod multicast;
 pub mod peer;
 pub mod port;

@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod channel_tests;
+mod ciphers;
 mod encryption;
 mod shared_memory;
 
@@ -27,7 +28,7 @@ use super::receive_ring::{Ring, UDP_GRO};
 use super::send_sockets::SendSockets;
 pub use super::settings::{Gso, Transport, UdpSettings};
 use super::unsent::Unsent;
-use super::{port, socket_option};
+use super::{labelled, port, socket_option};
 use crate::clock::SystemClock;
 use crate::process::cpu::Refused;
 use crate::shm::Inbox;
@@ -100,9 +101,9 @@ pub struct UdpNetwork {
     sockets: Sockets,
     faults: Option<Box<FaultLayer>>,
     guard: Authenticator,
-    /// The index and byte range of each datagram in the last batch that passed authentication.
+    /// The sender, index and byte range of each datagram in the last batch that passed authentication.
     /// `None` until `set_guard` is called.
-    admitted: Option<Vec<(u32, u16, u16)>>,
+    admitted: Option<Vec<(SocketAddr, u32, u16, u16)>>,
     clock: SystemClock,
     refused: Vec<Refused>,
     bad_key_reply_at: Nanos,
@@ -328,10 +329,12 @@ impl UdpNetwork {
                 continue;
             }
             if sockets.protection.handles(bytes) {
-                if let Some(text) = sockets.admit_protected(faults.as_deref_mut(), index, guard) {
+                if let Some((from, text)) =
+                    sockets.admit_protected(faults.as_deref_mut(), index, guard)
+                {
                     let (_, bytes) = arrived(sockets, faults.as_deref(), index);
                     if !shared_memory.takes_offer(sockets, from, &bytes[text.clone()]) {
-                        admitted.push((index as u32, text.start as u16, text.end as u16));
+                        admitted.push((from, index as u32, text.start as u16, text.end as u16));
                     }
                 }
                 continue;
@@ -339,7 +342,7 @@ impl UdpNetwork {
             let length = guard.admit(bytes, |node| is_elsewhere(&sockets.members, node, from));
             match length {
                 Some(length) if shared_memory.takes_offer(sockets, from, &bytes[..length]) => {}
-                Some(length) => admitted.push((index as u32, 0, length as u16)),
+                Some(length) => admitted.push((from, index as u32, 0, length as u16)),
                 None => refused = Some(index),
             }
         }
@@ -436,11 +439,11 @@ impl Network for UdpNetwork {
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
         let faults = self.faults.as_deref();
         let Some(admitted) = &self.admitted else { return arrived(&self.sockets, faults, index) };
-        let Some(&(index, start, end)) = admitted.get(index) else {
+        let Some(&(from, index, start, end)) = admitted.get(index) else {
             let inbox = self.shared_memory.inbox().expect("the index is within the batch");
             return inbox.datagram(index - admitted.len());
         };
-        let (from, bytes) = arrived(&self.sockets, faults, index as usize);
+        let (_, bytes) = arrived(&self.sockets, faults, index as usize);
         (from, &bytes[usize::from(start)..usize::from(end)])
     }
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
@@ -449,6 +452,10 @@ impl Network for UdpNetwork {
     fn offers_aegis(&self) -> bool {
         self.guard.offers_aegis()
     }
+    fn credential_of(&self, peer: SocketAddr) -> Option<u64> {
+        self.sockets.protection.credential_of(peer)
+    }
+
     fn path_options(&self) -> Option<PathOptions> {
         Some(
             PathOptions::new(self.sockets.datagram_bytes, self.sockets.optional_multicast)
@@ -602,7 +609,8 @@ impl Sockets {
             self.protection.ask(node);
         }
         loop {
-            let train = if let Some(cipher) = self.protection.cipher_for(to, &self.members) {
+            let train = if let Some(cipher) = self.protection.cipher_for(to, header, &self.members)
+            {
                 self.batcher.next_encrypted_train(guard, cipher, header, &mut unsent)
             } else {
                 self.batcher.next_train(guard, header, &mut unsent)
@@ -623,7 +631,7 @@ impl Sockets {
                     }
                 }
                 Recipients::Destination(Destination::Address(to)) => {
-                    self.send_to_client(to, &train);
+                    self.send_to_client(labelled::real(to), &train);
                 }
             }
             if unsent.bytes.is_empty() {

@@ -8,6 +8,7 @@ use super::broker::{Broker, CLIENTS_MAX, Notice};
 use super::handshake::Offer;
 use super::inbox::Inbox;
 use super::rings::Rings;
+use crate::net::labelled::{label_of, real};
 use quorate_base::link::Wake;
 use quorate_base::types::GroupId;
 use quorate_transport::auth::authenticator::Authenticator;
@@ -86,7 +87,11 @@ impl NodeSide {
     }
 
     pub(crate) fn on_doorbell(&mut self, from: SocketAddr) {
-        self.rings_to(from);
+        for slot in slots(self.attached, 0) {
+            if self.clients[slot].as_ref().is_some_and(|client| real(client.address) == from) {
+                self.activate(slot);
+            }
+        }
     }
 
     /// Returns the rings of the client at an address, and scans them from now on: a client that gets a reply sends again soon.
@@ -145,7 +150,16 @@ impl NodeSide {
             if client.rings.has_input() {
                 client.idle_polls = 0;
                 client.rings.wake();
-                let filled = self.inbox.fill(&mut client.rings, client.address, guard);
+                // A client with only its credential's key has proved that with its offer, and adds no MAC.
+                let filled = if label_of(client.address).is_some() {
+                    self.inbox.fill(
+                        &mut client.rings,
+                        client.address,
+                        &mut Authenticator::default(),
+                    )
+                } else {
+                    self.inbox.fill(&mut client.rings, client.address, guard)
+                };
                 if filled.is_err() || (client.ended && !client.rings.has_input()) {
                     self.release(slot);
                 }

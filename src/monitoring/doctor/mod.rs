@@ -90,7 +90,8 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
             let mut random = [0; 8];
             getrandom::getrandom(&mut random)?;
             let (group, nonces) = (settings.group.id, u64::from_le_bytes(random).into());
-            let prober = Prober { group, keys, timeout: options.timeout, nonces };
+            let prober =
+                Prober { group, keys, timeout: options.timeout, nonces, is_plain: false.into() };
             checks
                 .extend(Survey { settings, own, prober, credentials }.run(others, admin_answers)?);
         }

@@ -7,7 +7,7 @@ use core::cell::RefCell;
 use core::net::{IpAddr, SocketAddr};
 use std::io::{self, ErrorKind};
 use std::net::UdpSocket;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ use quorate_io::net::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypt
 use quorate_io::net::multicast::MulticastSettings;
 use quorate_io::net::probe_socket;
 use quorate_transport::auth::authenticator::Authenticator;
-use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_transport::auth::keys::{KeyKind, Keyring};
 use quorate_transport::channel::local_read::{ANY_AGE_NS, LocalAnswerBody, LocalQueryBody};
 use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, parse};
 
@@ -92,6 +92,8 @@ pub(super) struct Prober {
     pub(super) timeout: Duration,
     /// The next nonce. It starts at a random number.
     pub(super) nonces: AtomicU64,
+    /// A node of an earlier release has refused an encrypted probe, so the cluster does not encrypt by default yet.
+    pub(super) is_plain: AtomicBool,
 }
 
 impl Prober {
@@ -103,9 +105,11 @@ impl Prober {
         Authenticator::new(self.group, self.keys.clone(), 0, None)
     }
 
-    /// A cipher with a new salt, if the key file turns encryption on.
+    /// A cipher with a new salt, unless the nodes take plain datagrams.
     fn cipher(&self) -> Option<Cipher> {
-        let keys = self.keys.as_ref().filter(|keys| keys.encryption() == Encryption::Required)?;
+        let by_default = !self.is_plain.load(Ordering::Relaxed);
+        let keys =
+            self.keys.as_ref().filter(|keys| keys.chosen_encryption().unwrap_or(by_default))?;
         Some(Cipher::new(self.group, Port::Client, keys))
     }
 
@@ -142,9 +146,11 @@ impl Prober {
         } else {
             bytes
         };
-        let (header, DatagramKind::LocalAnswer, body) = parse(bytes, self.group).ok()? else {
+        let (header, kind, body) = parse(bytes, self.group).ok()?;
+        if kind != DatagramKind::LocalAnswer {
+            self.is_plain.fetch_or(kind == DatagramKind::Refuse && !encrypted, Ordering::Relaxed);
             return None;
-        };
+        }
         let (answer, _) = LocalAnswerBody::ref_from_prefix(body).ok()?;
         let reply = DataReply {
             node: header.node()?,
@@ -406,7 +412,13 @@ mod tests {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = socket.local_addr().unwrap();
         let timeout = Duration::from_secs(60);
-        let prober = Prober { group: GROUP, keys: None, timeout, nonces: AtomicU64::new(1) };
+        let prober = Prober {
+            group: GROUP,
+            keys: None,
+            timeout,
+            nonces: AtomicU64::new(1),
+            is_plain: false.into(),
+        };
         let largest = thread::scope(|scope| {
             scope.spawn(|| serve(&socket, 2 * SIZE_TRIES));
             let largest = prober.largest_datagram(address.ip(), address, FULL_BYTES);

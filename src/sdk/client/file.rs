@@ -4,13 +4,14 @@ use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
 use super::background::nanoseconds;
 use super::member_watch::MemberWatch;
 use super::reader::UdpReader;
+use super::session::use_own_key;
 use super::session::{Claim, ConnectError, ConnectOptions, UdpClient};
 use crate::config::{Rule, Settings, paths};
 use crate::environment::Host;
@@ -40,9 +41,9 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 /// ```toml
 /// group = "5f1c0a7be2d94c63"
 /// members = ["0=10.0.0.1:7000", "1=10.0.0.2:7000", "2=node2.example.com:7000"]
-/// key_file = "client.key"   # relative to this file
+/// key_file = "client.key"   # relative to this file; for anonymous sessions
 /// outputs = ["0=10.0.0.1:7100", "1=10.0.0.2:7100"]   # only for subscribers
-/// trust_file = "trust.pem"  # only for subscribers, if the nodes have `output.tls`
+/// trust_file = "trust.pem"  # only for subscribers, if the output port uses TLS
 /// credential_file = "alice.credential"   # optional
 /// ```
 #[derive(Clone, Debug)]
@@ -367,6 +368,28 @@ impl ClientConfig {
         credential.transpose().map_err(ConnectError::Credential)
     }
 
+    /// Whether the file names the shared client key. Without it, only the credential's key reaches the nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_shared_key(&self) -> bool {
+        self.key_file.is_some()
+    }
+
+    /// The configuration of a gateway's channel. Each session that it carries proves its own identity, so the channel needs
+    /// one only if it has no shared key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_channel(&self) -> Self {
+        let credential_file = self.credential_file.clone().filter(|_| !self.has_shared_key());
+        Self { credential_file, resume: None, session_name: None, ..self.clone() }
+    }
+
+    /// The file with the key of the datagrams, and when it was written.
+    pub(super) fn key_edition(&self) -> Option<(&Path, Option<SystemTime>)> {
+        let path = self.key_file.as_ref().or(self.credential_file.as_ref())?;
+        Some((path, path.metadata().and_then(|file| file.modified()).ok()))
+    }
+
     /// Reads the authorities for a subscriber; `None` if the nodes serve it without TLS.
     pub(crate) fn trust(&self) -> Result<Option<Trust>, TrustError> {
         let read = |source: &TrustSource| match source {
@@ -440,6 +463,11 @@ impl ClientConfig {
         let (options, addresses) = self.resolve(addresses)?;
         let options = ConnectOptions { idle, ..options };
         let mut reader = UdpReader::new(&options)?;
+        if !self.has_shared_key()
+            && let Some(credential) = self.credential()?
+        {
+            use_own_key(reader.reader.network_mut(), self.group, &credential)?;
+        }
         reader.reader.set_seen_history(self.seen.clone());
         reader.set_path(self.datagram_bytes, addresses);
         Ok((reader, options.members))

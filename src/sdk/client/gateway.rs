@@ -52,9 +52,7 @@ pub struct UdpGateway<N = UdpNetwork> {
 #[doc(hidden)]
 #[must_use]
 pub fn channel_settings(config: &ClientConfig) -> String {
-    let key_file = config.key_file.as_deref();
-    let written = key_file.and_then(|path| path.metadata().ok()?.modified().ok());
-    format!("{}{key_file:?} {written:?} {}", config.to_toml(None), config.in_flight_max)
+    format!("{:?}{} {}", config.key_edition(), config.to_toml(None), config.in_flight_max)
 }
 
 /// Remembers a wake-up that precedes the wait.

@@ -47,8 +47,7 @@ fn watch(config: &ClientConfig, live: &Weak<LiveMembers>) {
         std::thread::sleep(std::mem::replace(&mut pause, INTERVAL));
         let Some(live) = live.upgrade() else { return };
         // A rotation lists the clients that ask with an old key, so a new key file is used at once.
-        let written =
-            config.key_file.as_ref().and_then(|path| path.metadata().ok()?.modified().ok());
+        let written = config.key_edition().and_then(|(_, written)| written);
         if std::mem::replace(&mut key_written, written) != written {
             reader = None;
         }

@@ -38,7 +38,7 @@ pub struct ConnectOptions {
     pub group: GroupId,
     /// The members' ids and data addresses. One running member is enough.
     pub members: Vec<(NodeId, SocketAddr)>,
-    /// The file with the client key, if the group uses keys.
+    /// The file with the shared client key. A client with a recent credential needs none.
     pub keys: Option<PathBuf>,
     /// A name shown by tools, up to 64 bytes of UTF-8.
     pub name: String,
@@ -109,6 +109,21 @@ impl ConnectOptions {
         network.set_guard(guard);
         Ok(network)
     }
+}
+
+/// Makes a network without a shared key use the key of a credential, if that has one.
+pub(super) fn use_own_key(
+    network: &mut impl LiveNetwork,
+    group: GroupId,
+    credential: &Credential,
+) -> Result<(), ConnectError> {
+    let Some(keys) = credential.keyring() else { return Ok(()) };
+    if !network.can_encrypt() {
+        let why = "this transport cannot encrypt, so the client needs the shared client key";
+        return Err(ConnectError::Environment(why.into()));
+    }
+    network.set_guard(Authenticator::new(group, Some(keys), 0, None));
+    Ok(())
 }
 
 /// Why a client could not be created or could not connect.
@@ -209,6 +224,7 @@ pub struct UdpClient<N = UdpNetwork> {
     pub(super) wake: Arc<dyn Wake>,
     clock: SystemClock,
     observer: Observer,
+    has_shared_key: bool,
 }
 
 impl UdpClient {
@@ -260,6 +276,7 @@ impl<N: LiveNetwork> UdpClient<N> {
         let wake: Arc<dyn Wake> = Arc::new(waker);
         let mut network = options.network(transport, Arc::clone(&wake))?;
         network.set_shared_memory(true);
+        let has_shared_key = options.keys.is_some();
         let members: Vec<SocketAddr> = options.members.iter().map(|(_, at)| *at).collect();
         let seed = quorate_io::random::random_u64();
         let settings = ClientSettings {
@@ -279,7 +296,16 @@ impl<N: LiveNetwork> UdpClient<N> {
         // A client's thread is not pinned, so assume that it shares its CPU.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
         let (group, observer) = (options.group, Observer::default());
-        Ok(Self { client, group, named: None, idler, wake, clock: SystemClock, observer })
+        Ok(Self {
+            client,
+            group,
+            named: None,
+            idler,
+            wake,
+            clock: SystemClock,
+            observer,
+            has_shared_key,
+        })
     }
 
     /// Makes the client prove an identity, which the service sees as
@@ -294,6 +320,9 @@ impl<N: LiveNetwork> UdpClient<N> {
             return Err(ConnectError::Credential(CredentialError(why)));
         }
         let prover = credential.prover(self.group).map_err(ConnectError::Credential)?;
+        if !self.has_shared_key {
+            use_own_key(self.client.network_mut(), self.group, credential)?;
+        }
         self.client.set_prover(prover);
         Ok(())
     }

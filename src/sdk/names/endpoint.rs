@@ -76,6 +76,14 @@ impl Endpoint {
         other.address.set_port(port);
         other
     }
+
+    /// Whether it stays on this host, as far as that is known without a lookup.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        let is_local = |host: &str| host.eq_ignore_ascii_case("localhost");
+        self.host().map_or_else(|| self.address().ip().to_canonical().is_loopback(), is_local)
+    }
 }
 
 /// Checks a lower-case host that is not a valid IP address. The last label must not be a number,

@@ -1,22 +1,29 @@
 //! A client's credential, and its file.
 
 use std::fmt;
+use std::num::NonZeroU8;
 use std::path::Path;
 
 use ring::hmac;
 use serde::Deserialize;
 
 use super::key_file::{read_secret, toml_problem};
+use quorate_base::frame::identities::lineage_of;
 use quorate_base::frame::output::IdentityName;
 use quorate_base::text::escape;
 use quorate_base::types::GroupId;
+use quorate_io::net::cipher::suite::credential_secret;
 use quorate_transport::auth::identity_keys::IdentityKeys;
+use quorate_transport::auth::keys::Keyring;
 use quorate_transport::auth::proof::{Prover, Secret};
 
 /// The sizes of the login fields of SoupBinTCP.
 pub(super) const USER_BYTES: usize = 6;
 pub(super) const PASSWORD_BYTES: usize = 10;
 const DIGITS: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
+
+/// Precedes the datagram key. It is a comment, so that earlier releases read the file.
+const DATAGRAM_KEY: &str = "# datagram key:";
 
 /// The secrets with which a client proves its identity. `quorate identity issue` writes the file.
 ///
@@ -29,6 +36,8 @@ pub struct Credential {
     secret: Secret,
     user: String,
     password: String,
+    /// The number of its identity key, and the secret that takes the place of the shared client key.
+    datagram_key: Option<(NonZeroU8, [u8; 32])>,
 }
 
 /// Why a credential cannot be used. The message never quotes a secret.
@@ -95,7 +104,40 @@ impl Credential {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
         let secret = key.session_secret(group, name, id);
         let (user, password) = (soup_user(name, id), soup_password(key, group, name, id));
-        Self { group, name, id, secret, user: text(&user), password: text(&password) }
+        Self {
+            group,
+            name,
+            id,
+            secret,
+            user: text(&user),
+            password: text(&password),
+            datagram_key: None,
+        }
+    }
+
+    /// Adds the datagram key, if the number of the identity key is given.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_datagram_key(self, key: &Secret, number: Option<u8>) -> Self {
+        let secret = credential_secret(&key.expose(), self.group, self.id);
+        Self {
+            datagram_key: number.and_then(NonZeroU8::new).map(|number| (number, secret)),
+            ..self
+        }
+    }
+
+    /// The keys of a client that has no shared key. `None` if the credential has no datagram key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keyring(&self) -> Option<Keyring> {
+        self.datagram_key.map(|(number, secret)| Keyring::of_credential(self.id, number, secret))
+    }
+
+    /// See [`alias`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn alias(&self) -> String {
+        alias(self.id)
     }
 
     /// Whether the credential was derived from one of these identity keys.
@@ -126,10 +168,12 @@ impl Credential {
     pub fn to_toml(&self) -> String {
         let Self { group, name, id, user, password, .. } = self;
         let secret = hex::encode(self.secret.expose());
+        let line = |(number, key)| format!("{DATAGRAM_KEY} {number} {}\n", hex::encode(key));
+        let datagram_key = self.datagram_key.map(line).unwrap_or_default();
         format!(
             "# A Quorate client credential. Keep this file secret.\ngroup = \"{:016x}\"\n\
              name = \"{name}\"\nid = \"{id:016x}\"\nsecret = \"{secret}\"\n\
-             soup_user = \"{user}\"\nsoup_password = \"{password}\"\n",
+             soup_user = \"{user}\"\nsoup_password = \"{password}\"\n{datagram_key}",
             group.0
         )
     }
@@ -151,6 +195,7 @@ impl std::str::FromStr for Credential {
             name: name.map_err(|why| CredentialError(format!("name: {why}")))?,
             id: u64::from_be_bytes(hex("id", &fields.id)?),
             secret: Secret::new(hex("secret", &fields.secret)?, hmac_sha256),
+            datagram_key: datagram_key(text)?,
             user: login_field("soup_user", &fields.soup_user, 1..=USER_BYTES)?,
             password: login_field(
                 "soup_password",
@@ -172,6 +217,24 @@ fn hex<const N: usize>(key: &str, text: &str) -> Result<[u8; N], CredentialError
     hex::decode_to_slice(text.trim(), &mut bytes)
         .map_err(|_| CredentialError(format!("{key}: expected {} hexadecimal digits", 2 * N)))?;
     Ok(bytes)
+}
+
+fn datagram_key(text: &str) -> Result<Option<(NonZeroU8, [u8; 32])>, CredentialError> {
+    let line = text.lines().find_map(|line| line.trim().strip_prefix(DATAGRAM_KEY));
+    let Some(line) = line else { return Ok(None) };
+    let parts = line.trim().split_once(char::is_whitespace);
+    let parts = parts.and_then(|(number, secret)| Some((number.parse().ok()?, secret)));
+    let malformed = || {
+        CredentialError("datagram key: expected a number from 1 to 255, and a secret".to_owned())
+    };
+    let (number, secret) = parts.ok_or_else(malformed)?;
+    Ok(Some((number, hex("datagram key", secret)?)))
+}
+
+/// Stands for an identity where strangers can read it. It is the start of its credential's id, which a renewal keeps.
+#[must_use]
+pub fn alias(id: u64) -> String {
+    format!("id-{:08x}", lineage_of(id))
 }
 
 fn login_field(

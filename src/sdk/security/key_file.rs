@@ -62,9 +62,7 @@ impl KeyFileError {
     pub fn describe(&self, noun: &str) -> String {
         let (path, problem) = match self {
             Self::Host { path, error } => (path, format!(": {error}")),
-            Self::Open { path, mode } => {
-                (path, format!(": mode {mode:04o} gives every user access; run `chmod 600` on it"))
-            }
+            Self::Open { path, mode } => (path, format!(": {}", open_to_all(*mode))),
             Self::Content { path, line: 0, fault } => (path, format!(": {fault}")),
             Self::Content { path, line, fault } => (path, format!(", line {line}: {fault}")),
         };
@@ -75,6 +73,20 @@ impl KeyFileError {
 /// Reads a text file of at most 64 KiB that is not world-accessible.
 pub fn read_secret(path: &Path) -> Result<String, KeyFileError> {
     read_protected(path, OTHERS)
+}
+
+/// Checks that a file which another reader reads is not world-accessible.
+///
+/// # Errors
+/// The reason, without the file's name.
+#[doc(hidden)]
+pub fn check_private(path: &Path) -> io::Result<()> {
+    let mode = fs::metadata(path)?.mode() & 0o7777;
+    if mode & OTHERS == 0 { Ok(()) } else { Err(io::Error::other(open_to_all(mode))) }
+}
+
+fn open_to_all(mode: u32) -> String {
+    format!("mode {mode:04o} gives every user access; run `chmod 600` on it")
 }
 
 /// Reads a text file of at most 64 KiB that has none of the `forbidden` permission bits.
@@ -174,6 +186,19 @@ pub fn check_writable(path: &Path, node: NodeId) -> Result<(), NotWritable> {
 /// The operating system provides no random numbers.
 pub fn draw_key(kind: KeyKind, id: u8) -> io::Result<Key> {
     Ok(Key::new(kind, id, draw_secret()?))
+}
+
+/// Generates one key of each kind, for a new cluster.
+///
+/// # Errors
+/// The operating system provides no random numbers.
+pub fn draw_keys() -> io::Result<Keyring> {
+    let mut keys = Keyring::default();
+    for kind in KeyKind::ALL {
+        keys.add(draw_key(kind, 1)?).expect("the first of its kind");
+    }
+    keys.identity_mut().add(1, draw_secret()?).expect("the first of its kind");
+    Ok(keys)
 }
 
 pub fn draw_secret() -> io::Result<[u8; SECRET_BYTES]> {

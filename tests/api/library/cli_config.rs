@@ -96,8 +96,8 @@ fn init_writes_one_good_configuration_for_each_node() {
 fn config_check_says_whether_datagrams_are_encrypted() {
     let folder = Folder::new();
     let check = |file| out(&quorate(&folder, &["config", "check", file]));
-    quorate(&folder, &["init", "--nodes", "1", "--dir", "g"]);
-    quorate(&folder, &["init", "--nodes", "1", "--dir", "h", "--encrypt"]);
+    quorate(&folder, &["init", "--nodes", "1", "--dir", "g", "--encrypt=off"]);
+    quorate(&folder, &["init", "--nodes", "1", "--dir", "h"]);
     let (plain, encrypted) = (check("g/node-0.toml"), check("h/node-0.toml"));
     assert!(plain.contains("datagrams are authenticated with"), "{plain}");
     assert!(encrypted.contains("datagrams are encrypted and authenticated with"), "{encrypted}");

@@ -43,7 +43,7 @@ fn client_file_gives_every_member_and_needs_no_comment() {
 
 #[test]
 fn client_that_signs_with_a_removed_key_learns_the_cause() {
-    for flags in [&["--encrypt"][..], &[]] {
+    for flags in [&["--encrypt=off"][..], &[]] {
         let group = Group::found_with(1, "echo", &[], |init, _| {
             init.args(["--nodes", "1"]).args(flags);
             Vec::new()

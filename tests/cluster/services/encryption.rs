@@ -120,8 +120,8 @@ fn udp_payload(packet: &[u8]) -> Option<&[u8]> {
 fn capture_holds_no_plaintext_unless_encryption_is_off() {
     among_hosts(1, |_| {
         for encrypt in [false, true] {
-            let flags = ["--transport", "multicast", "--encrypt"];
-            let group = found(3, &flags[..2 + usize::from(encrypt)]);
+            let flags = ["--transport", "multicast", "--encrypt=off"];
+            let group = found(3, &flags[..2 + usize::from(!encrypt)]);
             let packets = capture(|| {
                 let mut group = group.start_all();
                 let mut caller = group.client("test");
@@ -149,7 +149,7 @@ fn capture_holds_no_plaintext_unless_encryption_is_off() {
 
 #[test]
 fn running_group_switches_and_rotates_keys_without_losing_a_command() {
-    let mut group = found(3, &[]).start_all();
+    let mut group = found(3, &["--encrypt=off"]).start_all();
     let term = group.settle()[0]["term"].clone();
     let plain_keys = client_keys(&group, false);
     let mut caller = Caller::with(options(&group, &plain_keys));
@@ -174,29 +174,37 @@ fn running_group_switches_and_rotates_keys_without_losing_a_command() {
     let status = group.settle().remove(0);
     assert_eq!((&status["term"], &status["keys"]["group"]), (&term, &serde_json::json!([2])));
 
-    assert!(err(&key(&group, 0, &["encryption", "off"])).contains("restart them"));
+    key(&group, 0, &["encryption", "off"]);
     (0..3).for_each(|node| drop(key(&group, node, &["reload"])));
     wait_for_modes(&mut group, &["off"; 3]);
     assert!(ask(&group, 0, "send").contains(SECRET));
+    assert_eq!(later.call(b"still served").reply, b"still served");
     assert_eq!(group.settle()[0]["term"], term);
     group.stop_all();
     group.replay_all().assert_holds(&caller);
 }
 
 #[test]
-fn client_that_requires_encryption_is_not_downgraded() {
-    let group = found(1, &[]).start_all();
-    let mut client = UdpClient::new(options(&group, &client_keys(&group, true))).unwrap();
-    let deadline = Instant::now() + PATIENCE;
-    while client.diagnosis().is_none() {
-        assert!(client.connect(20_000_000).is_err() && Instant::now() < deadline);
+fn key_file_without_a_choice_means_encryption() {
+    let group = found(2, &[]);
+    let path = group.nodes[0].settings.keys.file.clone().unwrap();
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("encryption aes-256-gcm", ""))
+        .unwrap();
+    let mut group = group.start_all();
+    for _ in 0..2 {
+        wait_for_modes(&mut group, &["on"; 2]);
+        assert!(ask(&group, 0, "send").contains(SECRET));
+        let report = out(&group.run(0, "doctor", &[]));
+        let data = group.nodes[1].settings.own().data;
+        assert!(report.contains(&format!("UDP {data} answers")), "{report}");
+        group.stop_all();
+        group = group.start_all();
     }
-    assert!(client.diagnosis().unwrap().contains("the nodes do not encrypt"));
 }
 
 #[test]
 fn doctor_and_shared_memory_work_with_encryption() {
-    let group = found(2, &["--encrypt"]).start_all();
+    let group = found(2, &[]).start_all();
     let mut caller = group.client("test");
     caller.host.set_shared_memory(true);
     let deadline = Instant::now() + PATIENCE;
@@ -221,7 +229,7 @@ fn follower_forwards_an_authenticated_client_over_a_lossy_network() {
         let set = [STEADY, &["members.2.priority=0", "faults.loss=0.02"]].concat();
         let group = Group::found_with(3, "echo", &set, |init, folder| {
             let list = folder.write("members.csv", hosts.members());
-            init.arg("--members").arg(list).args(["--transport", "unicast", "--encrypt"]);
+            init.arg("--members").arg(list).args(["--transport", "unicast"]);
             (0..3).map(|node| hosts.host(node)).collect()
         });
         let group = group.start_all();
@@ -229,17 +237,20 @@ fn follower_forwards_an_authenticated_client_over_a_lossy_network() {
         ok(group.run(0, "identity", &["issue", "alice", "--dir", dir, "--wait", "40"]));
         hosts.part(&[hosts.clients()], &[0, 1]);
 
-        let mut client = UdpClient::new(options(&group, &client_keys(&group, false))).unwrap();
-        client
-            .authenticate(&Credential::load(group.path().join("alice.credential")).unwrap())
-            .unwrap();
-        client.connect(PATIENCE.as_nanos() as u64).unwrap();
-        let (command, deadline) = (numbered(1, 100_000), Instant::now() + PATIENCE);
-        client.client.send(&command).unwrap();
-        while client.client.unanswered() > 0 {
-            assert!(Instant::now() < deadline, "{:?}", client.client.state());
-            client.turn(|answer| assert!(answer.reply == command));
+        let shared = options(&group, &client_keys(&group, false));
+        for options in [shared.clone(), ConnectOptions { keys: None, ..shared }] {
+            let mut client = UdpClient::new(options).unwrap();
+            client
+                .authenticate(&Credential::load(group.path().join("alice.credential")).unwrap())
+                .unwrap();
+            client.connect(PATIENCE.as_nanos() as u64).unwrap();
+            let (command, deadline) = (numbered(1, 100_000), Instant::now() + PATIENCE);
+            client.client.send(&command).unwrap();
+            while client.client.unanswered() > 0 {
+                assert!(Instant::now() < deadline, "{:?}", client.client.state());
+                client.turn(|answer| assert!(answer.reply == command));
+            }
+            assert_eq!(client.client.node(), Some(group.nodes[2].settings.own().data));
         }
-        assert_eq!(client.client.node(), Some(group.nodes[2].settings.own().data));
     });
 }

@@ -449,7 +449,9 @@ fn one_command_writes_all_files_of_a_client_and_keeps_its_own_keys() {
     let run = |args: &[&str]| {
         succeeds(&quorate().args(args).arg("--client").arg(&file).output().unwrap())
     };
-    assert_eq!(write(&["--identity", "alice",]), 4);
+    assert_eq!(write(&["--identity", "alice"]), 3);
+    assert!(!dir.join("client.key").exists());
+    assert_eq!(write(&["--anonymous"]), 3);
     assert_eq!(dir.join("client.key").metadata().unwrap().mode() & 0o777, 0o600);
     let input = group.path().join("input");
     fs::write(&input, "hello\n").unwrap();

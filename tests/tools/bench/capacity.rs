@@ -66,7 +66,7 @@ fn capacity_runs_on_namespace_hosts_that_all_sync() {
 }
 
 #[test]
-fn capacity_compares_an_encrypting_group_with_the_default() {
+fn capacity_compares_an_encrypting_cluster_with_a_plain_one() {
     let told = one_round("capacity", "--nodes 1 --seconds 2 --no-floor --encryption");
     let [plain, encrypted, ratio] = ["per_second", "encrypted_per_second", "encrypted_ratio"]
         .map(|key| told["cases"][0][key].as_f64().unwrap());

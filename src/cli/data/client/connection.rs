@@ -59,6 +59,10 @@ impl ClientFlags {
         let (group, source) = if let Some(path) = &self.client {
             let mut client = ClientConfig::load(path).map_err(Failure::usage)?;
             credential = credential.or(client.credential_file.take());
+            if !client.has_shared_key() {
+                // The thread that follows the member list needs its key too.
+                client.credential_file.clone_from(&credential);
+            }
             (self.assumed_group(&client)?, Source::Client(Box::new(client)))
         } else {
             let settings = self.config.settings()?;

@@ -42,6 +42,9 @@ pub(crate) struct Args {
     /// Also issue a credential for this identity, unless the directory has one from a current key; the node must run
     #[arg(long, value_name = "NAME", requires = "dir")]
     identity: Option<IdentityName>,
+    /// Also write the shared client key, with which the client can act without its identity; programs of 0.1.8 need it
+    #[arg(long, requires = "dir")]
+    anonymous: bool,
 }
 
 pub(super) fn run(args: &Args, program: &dyn Program) -> Outcome {
@@ -52,15 +55,17 @@ pub(super) fn run(args: &Args, program: &dyn Program) -> Outcome {
     } else {
         ClientConfig::with_members(&settings, members)
     };
-    let text = client.to_toml(settings.keys.file.as_ref().map(|_| KEY_FILE));
     match &args.dir {
-        Some(dir) => write_all(&settings, dir, &text, args.identity),
-        None => Ok(print_line(text.trim_end())),
+        Some(dir) => write_all(&settings, dir, &client, args),
+        None => {
+            Ok(print_line(client.to_toml(settings.keys.file.as_ref().map(|_| KEY_FILE)).trim_end()))
+        }
     }
 }
 
 /// Writes the client file last, so that it never names a file that is missing.
-fn write_all(settings: &Settings, dir: &Path, text: &str, name: Option<IdentityName>) -> Outcome {
+fn write_all(settings: &Settings, dir: &Path, client: &ClientConfig, args: &Args) -> Outcome {
+    let name = args.identity;
     let keys = settings.keys.file.as_ref().map(|path| read_keys(path, &[KeyKind::Client]));
     let keys = keys.transpose().map_err(Failure::refused)?;
     let key = keys.as_ref().map(Keyring::client_text);
@@ -68,7 +73,12 @@ fn write_all(settings: &Settings, dir: &Path, text: &str, name: Option<IdentityN
     let trust = certificate.map(|own| peers::trust_text(own, settings));
     let trust = trust.transpose().map_err(Failure::refused)?;
     let credential = name.map(|name| format!("{name}.credential"));
-    let text = with_own_keys(text, &dir.join(CLIENT_FILE), credential.as_deref())?;
+    let client_file = dir.join(CLIENT_FILE);
+    let own = own_keys(&client_file, credential.as_deref())?;
+    let credential_file = match &credential {
+        Some(file) => Some(dir.join(file)),
+        None => ClientConfig::load(&client_file).ok().and_then(|old| old.credential_file),
+    };
 
     let dir = &std::path::absolute(dir).map_err(|error| Failure::file(dir, error))?;
     let caller = sudo_caller(dir);
@@ -85,6 +95,12 @@ fn write_all(settings: &Settings, dir: &Path, text: &str, name: Option<IdentityN
             written.push(path);
         }
     }
+    // Another program may use a shared key that is already there.
+    let is_wanted = args.anonymous || dir.join(KEY_FILE).exists();
+    let has_own_key = credential_file
+        .is_some_and(|path| Credential::load(path).is_ok_and(|it| it.keyring().is_some()));
+    let key = key.filter(|_| is_wanted || !has_own_key);
+    let text = merged(&client.to_toml(key.as_ref().map(|_| KEY_FILE)), &own);
     for (file, text) in [(KEY_FILE, key), (TRUST_FILE, trust), (CLIENT_FILE, Some(text))] {
         let (Some(text), path) = (text, dir.join(file)) else { continue };
         let write = if file == KEY_FILE { write_secret } else { write_public };
@@ -107,8 +123,8 @@ fn sudo_caller(dir: &Path) -> Option<(u32, u32)> {
     (nearest.uid() == user).then(|| (user, nearest.gid()))
 }
 
-/// Adds to `text` the credential, and the client's own keys from the file that it replaces.
-fn with_own_keys(text: &str, old: &Path, credential: Option<&str>) -> Result<String, Failure> {
+/// The credential, and the client's own keys from the file that is to be replaced.
+fn own_keys(old: &Path, credential: Option<&str>) -> Result<toml::Table, Failure> {
     let mut own: toml::Table = match fs::symlink_metadata(old) {
         Err(error) if error.kind() == ErrorKind::NotFound => toml::Table::new(),
         _ => {
@@ -121,10 +137,14 @@ fn with_own_keys(text: &str, old: &Path, credential: Option<&str>) -> Result<Str
     };
     own.retain(|key, _| !CLUSTER_KEYS.contains(&key));
     own.extend(credential.map(|file| ("credential_file".to_owned(), file.into())));
+    Ok(own)
+}
+
+fn merged(text: &str, own: &toml::Table) -> String {
     let is_overridden =
         |line: &&str| line.split(' ').next().is_some_and(|key| own.contains_key(key));
     let lines: Vec<_> = text.lines().filter(|line| !is_overridden(line)).collect();
-    Ok(format!("{}\n{own}", lines.join("\n")))
+    format!("{}\n{own}", lines.join("\n"))
 }
 
 /// The member list of the leader, the running node or its stored log. Warns if it may be old.

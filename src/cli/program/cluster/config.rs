@@ -16,7 +16,6 @@ use quorate_sdk::config::{
 };
 use quorate_sdk::security::key_file::read_keys;
 use quorate_sdk::subscription::capacity::Capacity;
-use quorate_transport::auth::keys::Encryption;
 
 use super::config_files::{self, Findings};
 use crate::failure::Outcome;
@@ -33,7 +32,7 @@ pub(crate) enum Args {
     /// Write all of a client's files, or print its client file
     ///
     /// The client file has the cluster's id and current members. --dir writes it as client.toml,
-    /// with the client key and, for output.tls, the certificates that subscribers trust.
+    /// with a credential or the shared client key, and the certificates that subscribers trust.
     Client(super::client_file::Args),
     /// Describe every key, with its values and default
     Reference {
@@ -145,9 +144,11 @@ fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
     )?;
     match &settings.keys.file {
         Some(path) => {
-            let encrypts =
-                read_keys(path, &[]).is_ok_and(|keys| keys.encryption() != Encryption::Off);
-            let mode = if encrypts { "encrypted and authenticated" } else { "authenticated" };
+            let mode = match read_keys(path, &[]).ok().and_then(|keys| keys.chosen_encryption()) {
+                Some(true) => "encrypted and authenticated",
+                Some(false) => "authenticated",
+                None => "authenticated, and encrypted once the upgrade is finalized,",
+            };
             writeln!(out, "datagrams are {mode} with the keys in {}", path.display())?;
         }
         None => {

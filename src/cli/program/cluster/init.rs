@@ -24,8 +24,8 @@ use quorate_sdk::config::{
 };
 use quorate_sdk::names::Endpoint;
 use quorate_sdk::security::certificates::Authority;
-use quorate_sdk::security::key_file::{draw_key, draw_secret};
-use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_sdk::security::key_file::draw_keys;
+use quorate_transport::auth::keys::KeyKind;
 
 use super::delta_control;
 use super::member_file::{self, ListedNode, MemberFileError};
@@ -71,9 +71,10 @@ pub(crate) struct Args {
     /// Create no keys or certificates; anyone on the network can then pose as a node
     #[arg(long)]
     no_keys: bool,
-    /// Encrypt all datagrams with AES-256-GCM
-    #[arg(long, conflicts_with = "no_keys")]
-    encrypt: bool,
+    /// Encrypt all datagrams, or only authenticate them
+    #[arg(long, value_name = "MODE", conflicts_with = "no_keys", value_parser = ["on", "off"])]
+    #[arg(default_value = "on", default_missing_value = "on", num_args = 0..=1, require_equals = true)]
+    encrypt: String,
     /// Take the service and its settings from this backup, for `recover --as-new-cluster`
     #[arg(long, value_name = "DIR", conflicts_with = "service")]
     from_backup: Option<PathBuf>,
@@ -160,21 +161,6 @@ pub(crate) fn path_setting(key: &str, path: &Path) -> (String, String) {
     (key.to_owned(), path.to_string_lossy().replace('$', "$$"))
 }
 
-/// The text of a key file with one key of each kind.
-fn new_keys(encrypt: bool) -> Result<String, Failure> {
-    let mut keys = Keyring::default();
-    if encrypt {
-        keys.set_encryption(Encryption::Required);
-    }
-    for kind in KeyKind::ALL {
-        let key = draw_key(kind, 1).map_err(|error| Failure::file(Path::new(KEY_FILE), error))?;
-        keys.add(key).expect("the first of its kind");
-    }
-    let secret = draw_secret().map_err(|error| Failure::file(Path::new(KEY_FILE), error))?;
-    keys.identity_mut().add(1, secret).expect("the first of its kind");
-    Ok(keys.text(&KeyKind::ALL))
-}
-
 /// The path and text of a new key file, an authority, and a certificate for each node.
 pub(crate) fn new_secrets(
     dir: &Path,
@@ -185,8 +171,10 @@ pub(crate) fn new_secrets(
     let path = dir.join(AUTHORITY_FILE);
     let failed = |why| Failure::file(&path, why);
     let authority = Authority::new(group).map_err(failed)?;
+    let mut keys = draw_keys().map_err(|error| Failure::file(Path::new(KEY_FILE), error))?;
+    keys.choose_encryption(encrypt);
     let mut files =
-        vec![(dir.join(KEY_FILE), new_keys(encrypt)?), (path.clone(), authority.text())];
+        vec![(dir.join(KEY_FILE), keys.text(&KeyKind::ALL)), (path.clone(), authority.text())];
     for node in nodes {
         let text = authority.certify(node, SystemTime::now(), DAYS).map_err(failed)?;
         files.push((dir.join(certificate_name(node)), text));
@@ -323,7 +311,7 @@ fn write_all(
     }
     if !args.no_keys {
         let nodes = (0..founding.members.len()).map(|node| NodeId(node as u16));
-        files.extend(new_secrets(dir, founding.group, nodes, args.encrypt)?);
+        files.extend(new_secrets(dir, founding.group, nodes, args.encrypt == "on")?);
     }
     let list = dir.join("failover.csv");
     if !member_list(args).is_some_and(|given| same_file(&given, &list)) {

@@ -120,7 +120,7 @@ pub(super) fn write(
     let cluster = Bootstrap { group, transport, multicast_port: 0, members, settings };
 
     let ids = layout.members.iter().map(|member| member.id);
-    let (mut files, mut nodes) = (new_secrets(dir, group, ids.clone(), false)?, Vec::new());
+    let (mut files, mut nodes) = (new_secrets(dir, group, ids.clone(), true)?, Vec::new());
     for (place, id) in ids.enumerate() {
         let (mut own, folder) = (cluster.clone(), format!("node-{id}"));
         own.settings.extend([

@@ -5,18 +5,18 @@ use std::path::Path;
 use quorate_admin::client::decode;
 use quorate_admin::protocol::response::KeysInUse;
 use quorate_admin::protocol::{Request, Route};
-use quorate_admin::terminal::complain;
+
 use quorate_data::flags::ConfigFlags;
 use quorate_data::node::admin::{NodeFlags, Target};
 use quorate_data::node::unanswered::Unanswered;
 use quorate_sdk::config::Settings;
 use quorate_sdk::security::key_file::{draw_key, draw_secret, read_keys, write_keys};
-use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_transport::auth::keys::{KeyKind, Keyring};
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome, print_line};
 
-/// Edit and reload a node's key file, or turn encryption on
+/// Edit and reload a node's key file, or turn encryption on or off
 ///
 /// `quorate rotate` replaces the keys of all nodes. To do that by hand, `add` a key, `use` it, and
 /// `remove` the old one. After each step, copy the key file to every node and run `reload` on each.
@@ -32,7 +32,7 @@ pub(crate) enum Args {
     Reload(NodeFlags),
     /// Print a key file for clients; it signs with the newest client key
     Clients(ConfigFlags),
-    /// Turn AES-256-GCM encryption of datagrams on or off in the key file
+    /// Turn the encryption of datagrams on or off in the key file
     ///
     /// Copy the key file to every node and run `reload` on each; the cluster keeps running.
     Encryption(EncryptionArgs),
@@ -127,18 +127,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
 }
 
 fn set_encryption(args: &EncryptionArgs) -> Outcome {
-    let mode = if args.mode == "on" { Encryption::Required } else { Encryption::Off };
-    let done = rewrite(&args.config, |keys| {
-        keys.set_encryption(mode);
-        Ok(format!("encryption is {} in the key file", mode.name()))
-    })?;
-    if mode == Encryption::Off {
-        complain(
-            &"warning: clients never stop encrypting by themselves; restart them with a new file \
-              from `quorate key clients`",
-        );
-    }
-    Ok(done)
+    rewrite(&args.config, |keys| {
+        keys.choose_encryption(args.mode == "on");
+        Ok(format!("encryption is {} in the key file", args.mode))
+    })
 }
 
 /// Like [`rewrite`], for the keys of the chosen kind.

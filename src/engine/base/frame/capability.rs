@@ -116,6 +116,8 @@ capabilities! {
     SafeBuilds = 11;
     /// A session name continues by itself under a renewed credential.
     RenewedNames = 11;
+    /// Datagrams are encrypted unless an operator has chosen otherwise, with AEGIS or with a credential's own key.
+    ShortEnvelope = 11;
 }
 
 impl Capability {

@@ -1,6 +1,6 @@
 //! A follower relays datagrams between its leader and clients that cannot reach the leader.
 //!
-//! It changes nothing except to clear the flag that asks for forwarding. Sessions, ordering and
+//! It changes nothing except the flags of a hello. Sessions, ordering and
 //! retransmission stay between the client and the leader, which sees the client at this node's
 //! address. The follower keeps only the return route.
 //!
@@ -22,7 +22,8 @@ use quorate_transport::channel::claimant::ClaimKind;
 use quorate_transport::channel::routes::Routes;
 use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_MTU_PROBE, FLAG_OFFERS_AEGIS,
-    HelloBody, REFUSE_LOW_EPOCH, REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
+    FLAG_OWN_KEY, HelloBody, REFUSE_LOW_EPOCH, REFUSE_REPLACED, RefuseBody, RefuseReason,
+    WelcomeBody, parse,
 };
 use quorate_transport::stream::network::{Destination, Network};
 
@@ -135,6 +136,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let mut header = *header;
         header.flags &= !FLAG_FORWARD;
+        if hello.has_own_key {
+            header.flags |= FLAG_OWN_KEY;
+        }
         // This node will verify and sign each datagram of the channel.
         if !self.network.offers_aegis() {
             header.flags &= !FLAG_OFFERS_AEGIS;

@@ -86,7 +86,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let hello = match unpacked {
                 None => return appended,
                 Some(Unpacked::Hello(via, claimant, bytes)) => {
-                    Some((Origin::Gateway(via), HelloBytes::copy(claimant, bytes)))
+                    let has_own_key = ingress[channel.0 as usize].has_own_key;
+                    let hello = HelloBytes::copy(claimant, bytes).of_sender(has_own_key);
+                    Some((Origin::Gateway(via), hello))
                 }
                 Some(Unpacked::Heard(session)) => {
                     sessions.hear(session, now.at);

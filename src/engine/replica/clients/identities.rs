@@ -55,9 +55,21 @@ pub(crate) struct IdentityState {
     copied: Sequence,
     /// In this term, the log closes all sessions that were revoked up to this change.
     closed: (Leadership, Sequence),
+    /// The credentials of recent local readers, each with the last change at which it was found valid.
+    readers: [Option<(u64, Sequence)>; 32],
 }
 
 impl IdentityState {
+    /// Whether the credential with this id is neither revoked nor replaced.
+    pub(super) fn may_read(&mut self, registry: &Registry, id: u64) -> bool {
+        let known = &mut self.readers[id as usize % self.readers.len()];
+        let current = Some((id, registry.changed()));
+        if *known != current && registry.credentials().iter().any(|issued| issued.id == id) {
+            *known = current;
+        }
+        *known == current
+    }
+
     fn names(&mut self) -> Option<&mut NameLink> {
         self.link.as_mut()?.names.as_deref_mut()
     }
@@ -97,6 +109,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         rest: &[u8],
     ) -> Option<Caller> {
         let Some((proof, name, id)) = HelloProof::read(rest) else {
+            if hello.has_own_key {
+                self.refuse_claim(now, from, body.nonce.get(), REFUSE_BAD_CREDENTIAL, 0, 0);
+                return None;
+            }
             return Some(Caller::Anonymous);
         };
         if !matches!(&self.work, Work::Leader(leading) if leading.opened) {

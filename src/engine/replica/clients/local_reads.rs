@@ -20,6 +20,7 @@ use core::net::SocketAddr;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::gateway::Origin;
 use super::queries;
 use crate::cluster::members::moved;
 use crate::core::{Core, Now, Work};
@@ -37,7 +38,7 @@ use quorate_transport::channel::local_read::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome,
     LocalQueryBody, MEMBERS_QUERY,
 };
-use quorate_transport::stream::datagram::{DatagramKind, parse};
+use quorate_transport::stream::datagram::{DatagramKind, REFUSE_BAD_CREDENTIAL, parse};
 use quorate_transport::stream::network::{Destination, Network, Recipients};
 use quorate_transport::stream::path_mtu::DATAGRAM_BYTES_SAFE;
 
@@ -270,7 +271,23 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(crate) fn on_local_query(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         let Ok((header, _, body)) = parse(bytes, self.settings.group) else { return };
-        self.note_reader_key(from, header.key_id);
+        let registry = self.state.identities().registry();
+        match self.network.credential_of(from) {
+            None => self.note_reader_key(from, header.key_id),
+            Some(id) if self.serving.identities.may_read(registry, id) => {}
+            // The reader asks again, because this node may not have applied a new credential yet.
+            Some(_) => {
+                self.counters.local_refusals += 1;
+                return self.refuse_claim(
+                    now,
+                    Origin::Address(from),
+                    0,
+                    REFUSE_BAD_CREDENTIAL,
+                    0,
+                    0,
+                );
+            }
+        }
         match self.serving.locals.take(now.at, from, body) {
             Taken::Waits => {}
             Taken::Garbage => self.counters.dropped_garbage += 1,

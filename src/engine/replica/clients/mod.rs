@@ -178,6 +178,8 @@ pub(super) struct Ingress {
     pub(super) claimant: Claimant,
     /// See [`HelloBytes::key_id`].
     key_id: u8,
+    /// See [`HelloBytes::has_own_key`].
+    has_own_key: bool,
     /// Set while the channel's commands must be compared with applied ones.
     pub(super) comparison: Option<Comparison>,
     /// The last deadline that the channel has sent.
@@ -210,6 +212,7 @@ pub(super) struct Ingress {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 struct PendingHello {
     nonce: u64,
     epoch: u64,
@@ -217,6 +220,9 @@ struct PendingHello {
     caller: Caller,
     claimant: Claimant,
     key_id: u8,
+    has_own_key: bool,
+    /// It came straight from the client, under the key of the credential that it proves.
+    needs_no_seal: bool,
     /// The flag that its channel gets, if the hello opens one.
     mac_flag: u8,
     /// It names no session.
@@ -354,6 +360,9 @@ impl Clients {
             if let Caller::Authenticated { mac, .. } = hello.caller {
                 self.channels.protect(channel, mac);
             }
+            if hello.needs_no_seal {
+                self.channels.unseal(channel);
+            }
             self.channels.set_mac_flag(channel, hello.mac_flag);
             // Drop the queries of this slot's previous channel. Its client will send them again.
             self.queries.retain(|query| query.channel != channel);
@@ -362,6 +371,7 @@ impl Clients {
                 session,
                 claimant: hello.claimant,
                 key_id,
+                has_own_key: hello.has_own_key,
                 comparison,
                 appended,
                 events_due: earlier.unwrap_or_default().events_due,
@@ -409,6 +419,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let Some(caller) = self.authenticate(now, from, hello, &body, name) else { return };
         let session = SessionId(body.session.get() & !SESSION_FENCED_ONLY);
+        let needs_no_seal = match (from, caller.credential()) {
+            (Origin::Address(from), Some((_, id))) => self.network.credential_of(from) == Some(id),
+            _ => false,
+        };
         let pending = PendingHello {
             nonce: body.nonce.get(),
             epoch: body.epoch.get(),
@@ -416,6 +430,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             caller,
             claimant: hello.claimant,
             key_id: hello.key_id,
+            has_own_key: hello.has_own_key,
+            needs_no_seal,
             mac_flag: mac_flag(self.state.feature_level(), &self.network, hello.offers_aegis),
             opens: session.0 == 0,
             takes_over: body.session.get() & SESSION_FENCED_ONLY != 0,
@@ -653,12 +669,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         header.position = U64::new(self.settings.leader_timeout_ns);
         header.stamp = U64::new(WELCOME_HAS_TIMEOUT | timeout);
         // A repeated hello learns what its channel has agreed on.
-        header.flags = FEATURE_FLAGS | self.clients.channels.end(channel).mac_flag();
+        let (mac, protection) = self.clients.channels.end(channel).welcome_terms();
+        header.flags = FEATURE_FLAGS | protection;
         if self.state.sessions().holder(session).is_some() {
             header.flags |= FLAG_FENCED;
         }
-        let proof =
-            self.clients.channels.end(channel).mac().map(|mac| WelcomeProof::new(mac, &body));
+        let proof = mac.map(|mac| WelcomeProof::new(mac, &body));
         let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
         self.answer_hello(hello.from, &header, body.as_bytes(), proof);
         true

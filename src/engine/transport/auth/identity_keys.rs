@@ -17,6 +17,12 @@ impl IdentityKeys {
         self.0.iter().flatten().copied()
     }
 
+    /// The secret of the key with this number.
+    #[must_use]
+    pub fn get(&self, id: u8) -> Option<[u8; SECRET_BYTES]> {
+        self.iter().find(|(known, _)| *known == id).map(|(_, secret)| secret)
+    }
+
     /// Whether there is a key with this number.
     #[must_use]
     pub fn contains(&self, id: u8) -> bool {

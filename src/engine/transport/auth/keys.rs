@@ -7,6 +7,7 @@
 //! The MAC has 64 bits, of `HighwayHash` or of AEGIS-128L. `docs/internals/decisions.md` gives the reasons.
 
 use core::fmt::{self, Write};
+use core::num::NonZeroU8;
 
 use highway::{HighwayHash, HighwayHasher};
 
@@ -17,7 +18,7 @@ use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Size of the MAC at the end of a datagram.
 pub const TAG_BYTES: usize = 8;
-/// Bytes that encryption adds to a datagram, in place of the MAC.
+/// The most bytes that encryption adds to a datagram, in place of the MAC.
 pub const ENCRYPTION_BYTES: usize = 52;
 /// Most keys in a keyring, group and client keys together.
 pub const KEYS_MAX: usize = 8;
@@ -66,8 +67,10 @@ impl KeyKind {
 
 /// The line of a key file that turns encryption on.
 const ENCRYPTION_LINE: [&str; 2] = ["encryption", "aes-256-gcm"];
+/// The line that turns it off. It is a comment, so that earlier releases read the file.
+const NO_ENCRYPTION_LINE: &str = "# encryption off";
 
-/// Which datagrams are encrypted with AES-256-GCM, instead of carrying a MAC.
+/// Which datagrams are encrypted, instead of carrying a MAC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Encryption {
     /// None.
@@ -158,6 +161,12 @@ pub struct Keyring {
     keys: [Option<Key>; KEYS_MAX],
     identity: IdentityKeys,
     encryption: Encryption,
+    /// The file says that encryption is off. Without either line, the feature level decides.
+    declines_encryption: bool,
+    /// On a node: every member reads the short envelope. No file records this.
+    has_short_envelope: bool,
+    /// On a client: the id of the credential to which its only key belongs.
+    credential: Option<u64>,
     /// The client key that a rotation has added, and with which the nodes do not sign yet.
     next_client_key: Option<u8>,
     rotation: Option<Rotation>,
@@ -221,6 +230,7 @@ impl Keyring {
             if let Some(custody) = line.trim().strip_prefix(CUSTODY) {
                 keys.custody = Custody::parse(custody).unwrap_or_default();
             }
+            keys.declines_encryption |= line.trim() == NO_ENCRYPTION_LINE;
             let line = line.split('#').next().unwrap_or_default().trim();
             if line.split_ascii_whitespace().eq(ENCRYPTION_LINE) {
                 keys.encryption = Encryption::Required;
@@ -346,6 +356,58 @@ impl Keyring {
         self.encryption = encryption;
     }
 
+    /// Sets the mode as an operator's choice, which the file keeps.
+    pub const fn choose_encryption(&mut self, is_on: bool) {
+        self.encryption = if is_on { Encryption::Required } else { Encryption::Off };
+        self.declines_encryption = !is_on;
+    }
+
+    /// What the file says about encryption, if anything.
+    #[must_use]
+    pub const fn chosen_encryption(&self) -> Option<bool> {
+        match self.encryption {
+            Encryption::Off if self.declines_encryption => Some(false),
+            Encryption::Off => None,
+            Encryption::BetweenNodes | Encryption::Required => Some(true),
+        }
+    }
+
+    /// Takes the operator's choice of encryption from another file.
+    pub(super) const fn keep_encryption_of(&mut self, other: &Self) {
+        self.encryption = other.encryption;
+        self.declines_encryption = other.declines_encryption;
+    }
+
+    /// Whether a node may use AEGIS, and serve clients that have only their credential's key.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_short_envelope(&self) -> bool {
+        self.has_short_envelope
+    }
+
+    #[doc(hidden)]
+    pub const fn set_short_envelope(&mut self, is_enabled: bool) {
+        self.has_short_envelope = is_enabled;
+    }
+
+    /// The keys of a client that has only the datagram key of the credential `id`. `issuer` is the
+    /// number of the identity key from which the nodes derive it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_credential(id: u64, issuer: NonZeroU8, secret: [u8; SECRET_BYTES]) -> Self {
+        let mut keys =
+            Self { credential: Some(id), encryption: Encryption::Required, ..Self::default() };
+        keys.keys[0] = Some(Key::new(KeyKind::Client, issuer.get(), secret));
+        keys
+    }
+
+    /// The id that [`Keyring::of_credential`] was given.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn credential(&self) -> Option<u64> {
+        self.credential
+    }
+
     /// The text of a key file with the keys of these kinds. The identity keys go with the group keys.
     #[must_use]
     pub fn text(&self, kinds: &[KeyKind]) -> String {
@@ -370,6 +432,8 @@ impl Keyring {
         }
         if self.encryption == Encryption::Required {
             let _ = writeln!(text, "{}", ENCRYPTION_LINE.join(" "));
+        } else if self.declines_encryption {
+            let _ = writeln!(text, "{NO_ENCRYPTION_LINE}");
         }
         text
     }

@@ -107,6 +107,12 @@ impl Issuers {
         self.0[0].map(|(.., key)| key)
     }
 
+    /// The number of [`Issuers::first`] in the key file.
+    #[must_use]
+    pub fn first_number(&self) -> Option<u8> {
+        self.0[0].map(|(number, ..)| number)
+    }
+
     /// The number and the key with this fingerprint.
     #[must_use]
     pub fn find(&self, fingerprint: u64) -> Option<(u8, Secret)> {

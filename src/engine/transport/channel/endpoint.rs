@@ -22,7 +22,7 @@ use crate::auth::channel_mac::ChannelMac;
 use crate::auth::replay::ChannelWindow;
 use crate::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_AEGIS, FLAG_LANE, FLAG_MTU_PROBE,
-    FLAG_PROBES, FLAG_REPAIR, NakRange, STATUS_MTU_PROBED, StatusBody,
+    FLAG_PROBES, FLAG_REPAIR, FLAG_UNSEALED, NakRange, STATUS_MTU_PROBED, StatusBody,
 };
 use crate::stream::flow::{Pace, Report};
 use crate::stream::nak::Medium;
@@ -115,6 +115,8 @@ pub struct ChannelEnd {
     came: ChannelWindow,
     /// Present if the session is authenticated.
     mac: Option<ChannelMac>,
+    /// Takes the place of `mac` on a channel without seals. It only proves the welcome.
+    unsealed: Option<ChannelMac>,
     /// [`FLAG_AEGIS`] if the welcome has agreed on it, and otherwise 0.
     mac_flag: u8,
     receiver: Receiver,
@@ -167,6 +169,7 @@ impl ChannelEnd {
             status_delay_ns: settings.status_delay_ns,
             came: ChannelWindow::default(),
             mac: None,
+            unsealed: None,
             mac_flag: 0,
             receiver: Receiver::new(receiver, Position(0)),
             input: ChannelInput::new(channel),
@@ -201,6 +204,7 @@ impl ChannelEnd {
         self.receiver.set_window_bytes(now, self.window_bytes);
         (self.session, self.epoch, self.peer) = (session, epoch, peer);
         (self.came, self.mac) = (ChannelWindow::default(), None);
+        self.unsealed = None;
         self.mac_flag = 0;
         self.receiver.restart(Position(0));
         self.receiver.set_limit(now, Position(self.window_bytes));
@@ -216,15 +220,24 @@ impl ChannelEnd {
     pub fn protect(&mut self, mac: ChannelMac) {
         self.mac = Some(mac);
     }
+    /// Leaves the seals out of the channel that has just begun, because the network proves the same credential.
+    #[doc(hidden)]
+    pub fn unseal(&mut self) {
+        self.unsealed = self.mac.take();
+    }
+
+    /// The key that proves the welcome of an authenticated channel, and the welcome's flags for its protection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn welcome_terms(&self) -> (Option<&ChannelMac>, u8) {
+        let unsealed = if self.unsealed.is_some() { FLAG_UNSEALED } else { 0 };
+        (self.mac.as_ref().or(self.unsealed.as_ref()), self.mac_flag | unsealed)
+    }
+
     /// Makes the channel that has just begun use AEGIS if `flags` have [`FLAG_AEGIS`].
     #[doc(hidden)]
     pub fn set_mac_flag(&mut self, flags: u8) {
         self.mac_flag = flags & FLAG_AEGIS;
-    }
-    #[doc(hidden)]
-    #[must_use]
-    pub fn mac_flag(&self) -> u8 {
-        self.mac_flag
     }
     /// The end of the messages that were taken from the channel.
     #[must_use]

@@ -211,6 +211,12 @@ impl ChannelTable {
     pub fn protect(&mut self, channel: ChannelIndex, mac: ChannelMac) {
         self.channels[channel.0 as usize].end.protect(mac);
     }
+    /// See [`ChannelEnd::unseal`].
+    #[doc(hidden)]
+    pub fn unseal(&mut self, channel: ChannelIndex) {
+        self.channels[channel.0 as usize].end.unseal();
+    }
+
     /// See [`ChannelEnd::set_mac_flag`].
     #[doc(hidden)]
     pub fn set_mac_flag(&mut self, channel: ChannelIndex, flags: u8) {

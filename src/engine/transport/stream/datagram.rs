@@ -50,6 +50,12 @@ pub const FLAG_AEGIS: u8 = 16;
 
 /// Hello: the client computes AEGIS quickly.
 pub const FLAG_OFFERS_AEGIS: u8 = 2;
+/// Hello that a follower forwards: the client has only a credential's key, so it must not be anonymous.
+#[doc(hidden)]
+pub const FLAG_OWN_KEY: u8 = 8;
+/// Welcome: the credential's own key protects the channel from end to end, so its datagrams have no seal.
+#[doc(hidden)]
+pub const FLAG_UNSEALED: u8 = 1;
 
 /// Data, heartbeat: sent to the multicast group by a leader that chooses the transport per member.
 pub const FLAG_MULTICAST: u8 = 32;

@@ -89,6 +89,13 @@ pub trait Network {
     fn offers_aegis(&self) -> bool {
         false
     }
+    /// The id of the credential whose own key protects the datagrams to and from `peer`. `None` under a shared key.
+    #[doc(hidden)]
+    #[inline]
+    fn credential_of(&self, _peer: SocketAddr) -> Option<u64> {
+        None
+    }
+
     /// Return `Some` to have small path MTUs and missing multicast detected. The network must
     /// then implement [`Network::send_on_path`].
     fn path_options(&self) -> Option<PathOptions> {

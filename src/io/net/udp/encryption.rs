@@ -1,19 +1,21 @@
 //! Decides which datagrams of a [`UdpNetwork`](super::UdpNetwork) are encrypted, and refuses the
 //! ones that should have been.
 //!
-//! A node follows the [`Encryption`] of its keyring. A client encrypts everything if its key file
-//! says so. Otherwise it encrypts to each node that answers it with an encrypted datagram, and never
-//! goes back. A node that refuses a client sends a *notice*, which is never longer than the request.
+//! A node follows the [`Encryption`] of its keyring, and in every mode encrypts to a client that encrypts.
+//! A client encrypts everything if its key file says so. Otherwise it encrypts to each node that answers it with
+//! an encrypted datagram, and never goes back. A node that refuses a client sends a *notice*, which is never longer
+//! than the request.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use core::ops::Range;
 
-use socket2::SockAddr;
-use zerocopy::IntoBytes;
+use zerocopy::{FromBytes, IntoBytes};
 
+use super::ciphers::{Ciphers, Members};
 use super::{BAD_KEY_REPLY_NS, SendSockets, Sockets, Unsent, is_elsewhere};
 use crate::clock::SystemClock;
-use crate::net::cipher::{Cipher, OVERHEAD_BYTES, Port, is_encrypted};
+use crate::net::batch::Encryptor;
+use crate::net::cipher::{OVERHEAD_BYTES, is_encrypted};
 use crate::net::faults::FaultLayer;
 use quorate_base::limits::{DATAGRAM_HEADER_BYTES, NODES_MAX};
 use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
@@ -30,22 +32,27 @@ const NOTICES_MAX: usize = 16;
 const NOTICE_BYTES_MAX: usize = DATAGRAM_HEADER_BYTES + size_of::<RefuseBody>() + TAG_BYTES;
 /// The node addresses that a client remembers. Once this many encrypt, it encrypts to all.
 const ADDRESSES_MAX: usize = 4 * NODES_MAX;
+/// Stands for the members to which a client sends by their ids. It has made no offer.
+const UNKNOWN_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-type Members<'a> = &'a [(NodeId, SockAddr)];
+/// An authentic datagram's sender, and where its header and body lie.
+pub(super) type Admitted = (SocketAddr, Range<usize>);
 
 /// The cipher of a socket, and the rules for its use.
 #[derive(Debug, Default)]
 pub(super) struct Protection {
     /// `None` without keys.
-    cipher: Option<Box<Cipher>>,
+    cipher: Option<Box<Ciphers>>,
     mode: Encryption,
     is_node: bool,
     /// On a client: the addresses to which it has sent hellos and local queries, oldest first.
     asked: Vec<SocketAddr>,
     /// On a client: the nodes that have sent it an encrypted datagram.
     upgraded: Vec<SocketAddr>,
-    /// On a node: the clients that it refused in this poll.
-    notices: Vec<SocketAddr>,
+    /// On a node: a client has encrypted, whatever the mode.
+    has_encrypting_client: bool,
+    /// On a node: the clients that it refused in this poll, and whether the notice is to be encrypted.
+    notices: Vec<(SocketAddr, bool)>,
     /// When an unauthenticated request may next get a notice.
     notice_at: Nanos,
     /// On a client: the last encrypted datagram was a notice from a node to which it already
@@ -55,14 +62,14 @@ pub(super) struct Protection {
 
 impl Protection {
     pub(super) fn new(guard: &Authenticator, node: Option<NodeId>) -> Self {
-        let port = node.map_or(Port::Client, Port::Data);
-        let cipher = |(group, keys)| Box::new(Cipher::new(group, port, keys));
+        let cipher = |(group, keys)| Box::new(Ciphers::new(group, node, keys));
         Self {
             cipher: guard.group().zip(guard.keys()).map(cipher),
             mode: guard.keys().map_or(Encryption::Off, Keyring::encryption),
             is_node: node.is_some(),
             asked: Vec::with_capacity(ADDRESSES_MAX),
             upgraded: Vec::with_capacity(ADDRESSES_MAX),
+            has_encrypting_client: false,
             notices: Vec::with_capacity(NOTICES_MAX),
             notice_at: Nanos(0),
             key_refused: false,
@@ -81,7 +88,7 @@ impl Protection {
     /// Whether any outgoing datagrams are encrypted.
     #[inline]
     pub(super) fn is_active(&self) -> bool {
-        self.mode != Encryption::Off || !self.upgraded.is_empty()
+        self.mode != Encryption::Off || self.has_encrypting_client || !self.upgraded.is_empty()
     }
 
     /// Whether a datagram goes through [`Sockets::admit_protected`] instead of the guard alone.
@@ -90,24 +97,38 @@ impl Protection {
         self.is_active() || is_encrypted(datagram)
     }
 
-    /// The cipher, if datagrams to these recipients are encrypted.
+    /// The cipher, if this datagram to these recipients is encrypted.
     #[inline]
     pub(super) fn cipher_for(
         &mut self,
         to: Recipients<'_>,
+        header: &DatagramHeader,
         members: Members<'_>,
-    ) -> Option<&mut Cipher> {
-        let encrypts = match (self.mode, to) {
-            (Encryption::Off, Recipients::Destination(Destination::Address(to))) => {
-                self.upgraded.contains(&to)
+    ) -> Option<Encryptor<'_>> {
+        let is_active = self.is_active();
+        let ciphers = self.cipher.as_deref_mut().filter(|_| is_active)?;
+        let kind = KeyKind::of(header);
+        match to {
+            Recipients::Destination(Destination::Address(peer))
+                if !(self.is_node && is_member(members, peer)) =>
+            {
+                let encrypts = self.mode == Encryption::Required
+                    || if self.is_node {
+                        ciphers.encrypts(peer)
+                    } else {
+                        self.upgraded.contains(&peer)
+                    };
+                encrypts.then(|| ciphers.for_peer(kind, peer))
             }
-            (Encryption::Off, _) => false,
-            (Encryption::BetweenNodes, Recipients::Destination(Destination::Address(to))) => {
-                is_member(members, to)
-            }
-            (Encryption::BetweenNodes | Encryption::Required, _) => true,
-        };
-        self.cipher.as_deref_mut().filter(|_| encrypts)
+            _ if self.mode == Encryption::Off => None,
+            _ if self.is_node => Some(ciphers.for_members(kind, members)),
+            _ => Some(ciphers.for_peer(kind, UNKNOWN_PEER)),
+        }
+    }
+
+    #[inline]
+    pub(super) fn credential_of(&self, peer: SocketAddr) -> Option<u64> {
+        self.cipher.as_ref()?.credential_of(peer)
     }
 
     fn admit_plain(
@@ -116,7 +137,7 @@ impl Protection {
         datagram: &[u8],
         guard: &mut Authenticator,
         members: Members<'_>,
-    ) -> Option<Range<usize>> {
+    ) -> Option<Admitted> {
         let header = guard.group().and_then(|group| parse(datagram, group).ok());
         let of_client = header.is_some_and(|(header, ..)| {
             header.node().is_none() && KeyKind::of(header) == KeyKind::Client
@@ -125,10 +146,13 @@ impl Protection {
         if allowed || of_client {
             let length = guard.admit(datagram, |node| is_elsewhere(members, node, from));
             if of_client && !(allowed && length.is_some()) {
-                self.queue_notice(from, datagram.len(), length.is_some());
+                let is_encrypted = self.mode == Encryption::Required;
+                self.queue_notice((from, is_encrypted), datagram.len(), length.is_some());
+            } else if of_client && let Some(ciphers) = &mut self.cipher {
+                ciphers.hear_plain(from);
             }
             if allowed || length.is_none() {
-                return length.map(|length| 0..length);
+                return length.map(|length| (from, 0..length));
             }
         }
         guard.count_refusal(KeyRefusal::Untagged);
@@ -141,9 +165,9 @@ impl Protection {
         datagram: &mut [u8],
         guard: &mut Authenticator,
         members: Members<'_>,
-    ) -> Option<Range<usize>> {
+    ) -> Option<Admitted> {
         let decrypted = match &mut self.cipher {
-            Some(cipher) => cipher.decrypt(datagram, || SystemClock.now()),
+            Some(cipher) => cipher.decrypt(datagram),
             None => Err(KeyRefusal::UnknownKey),
         };
         let decrypted = match decrypted {
@@ -151,28 +175,31 @@ impl Protection {
             Err(refusal) => {
                 guard.count_refusal(refusal);
                 if !is_member(members, from) {
-                    self.queue_notice(from, datagram.len(), false);
+                    self.queue_notice((from, self.cipher.is_some()), datagram.len(), false);
                 }
                 return None;
             }
         };
         self.key_refused = decrypted.plaintext.is_empty()
             && (self.mode == Encryption::Required || self.upgraded.contains(&from));
-        if self.mode != Encryption::Required && decrypted.kind == KeyKind::Client {
-            if !self.is_node {
+        let sender = self.cipher.as_mut()?.hear(from, &decrypted);
+        if decrypted.kind == KeyKind::Client {
+            if self.is_node {
+                self.has_encrypting_client = true;
+            } else if self.mode != Encryption::Required {
                 self.upgrade(from);
-            } else if !is_member(members, from) {
-                // The client expects secrecy, and this node would answer in clear text.
-                guard.count_refusal(KeyRefusal::UnknownKey);
-                self.queue_notice(from, datagram.len(), true);
-                return None;
             }
         }
         // A notice is empty.
         let plaintext = Some(decrypted.plaintext).filter(|range| !range.is_empty())?;
         let is_elsewhere = |node| is_elsewhere(members, node, from);
         let bytes = &datagram[plaintext.clone()];
-        guard.admit_decrypted(bytes, decrypted.kind, is_elsewhere).then_some(plaintext)
+        // A member forwards the datagrams of clients under the group key.
+        let header = DatagramHeader::ref_from_prefix(bytes)
+            .ok()
+            .filter(|_| decrypted.kind == KeyKind::Group);
+        let kind = header.map_or(decrypted.kind, |(header, _)| KeyKind::of(header));
+        guard.admit_decrypted(bytes, kind, is_elsewhere).then_some((sender, plaintext))
     }
 
     /// Notes the address to which a client sends a hello or a local query.
@@ -199,9 +226,14 @@ impl Protection {
 
     /// An encrypted notice is too short to be answered by another one.
     #[cold]
-    fn queue_notice(&mut self, to: SocketAddr, request_bytes: usize, is_authentic: bool) {
+    fn queue_notice(
+        &mut self,
+        notice: (SocketAddr, bool),
+        request_bytes: usize,
+        is_authentic: bool,
+    ) {
         let is_request = request_bytes >= NOTICE_BYTES_MAX;
-        let is_queued = self.notices.len() == NOTICES_MAX || self.notices.contains(&to);
+        let is_queued = self.notices.len() == NOTICES_MAX || self.notices.contains(&notice);
         if !self.is_node || !is_request || is_queued {
             return;
         }
@@ -212,7 +244,7 @@ impl Protection {
             }
             self.notice_at = now.plus(BAD_KEY_REPLY_NS);
         }
-        self.notices.push(to);
+        self.notices.push(notice);
     }
 
     #[inline]
@@ -226,15 +258,15 @@ fn is_member(members: Members<'_>, address: SocketAddr) -> bool {
 }
 
 impl Sockets {
-    /// Judges a datagram of the batch, and decrypts it in place if it is encrypted. Returns where
-    /// its header and body lie, or `None` if it is refused or has no content.
+    /// Judges a datagram of the batch, and decrypts it in place if it is encrypted. Returns
+    /// `None` if it is refused or has no content.
     #[inline(never)]
     pub(super) fn admit_protected(
         &mut self,
         faults: Option<&mut FaultLayer>,
         index: usize,
         guard: &mut Authenticator,
-    ) -> Option<Range<usize>> {
+    ) -> Option<Admitted> {
         let first = self.unicast.ring.len();
         let held = faults.map_or(Err(index), |faults| faults.held_mut(index));
         let (from, datagram) = match (held, &mut self.multicast) {
@@ -254,11 +286,10 @@ impl Sockets {
     /// to connect.
     #[cold]
     pub(super) fn send_notices(&mut self, guard: &mut Authenticator) {
-        while let Some(to) = self.protection.notices.pop() {
-            let required = self.protection.mode == Encryption::Required;
-            if let Some(cipher) = self.protection.cipher.as_mut().filter(|_| required) {
+        while let Some((to, is_encrypted)) = self.protection.notices.pop() {
+            if let Some(cipher) = self.protection.cipher.as_mut().filter(|_| is_encrypted) {
                 let mut notice = [0; OVERHEAD_BYTES];
-                cipher.encrypt(KeyKind::Client, &[], &mut notice);
+                cipher.long().encrypt(KeyKind::Client, &[], &mut notice);
                 let socket = self.to_clients.socket(SendSockets::key_of(to), &self.unicast.socket);
                 self.counters.send_calls += 1;
                 match socket.send_to(&notice, &to.into()) {

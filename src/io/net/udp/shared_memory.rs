@@ -9,6 +9,7 @@ use socket2::{MsgHdr, SockAddr};
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{SendSockets, Sockets, UdpNetwork, Unsent};
+use crate::net::labelled;
 use crate::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemoryCounters};
 use quorate_base::link::Wake;
 use quorate_base::types::GroupId;
@@ -89,6 +90,11 @@ impl SharedMemory {
         match self {
             Self::Off => {}
             Self::Node(node) => node.poll(guard, keeps),
+            Self::Client(client)
+                if guard.keys().is_some_and(|keys| keys.credential().is_some()) =>
+            {
+                client.poll(&mut Authenticator::default(), from_socket > 0);
+            }
             Self::Client(client) => client.poll(guard, from_socket > 0),
         }
         self.inbox().map_or(0, Inbox::len)
@@ -196,9 +202,15 @@ impl UdpNetwork {
                 false
             }
             Route::Rings(rings) => {
-                let is_sent = rings.send(guard, header, unsent, &mut sockets.counters);
+                let counters = &mut sockets.counters;
+                // The offer has proved the credential, and such a client has no shared key for a MAC.
+                let is_sent = if sockets.protection.credential_of(to).is_some() {
+                    rings.send(&mut Authenticator::default(), header, unsent, counters)
+                } else {
+                    rings.send(guard, header, unsent, counters)
+                };
                 if rings.peer_sleeps() {
-                    sockets.ring_doorbell(to);
+                    sockets.ring_doorbell(labelled::real(to));
                 }
                 is_sent
             }

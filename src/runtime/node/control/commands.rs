@@ -363,8 +363,12 @@ impl ControlThread {
 
             Request::ListIdentities(after) => Ok(self.security.identities.list(after)),
             Request::ShowIdentity(name, owner) => Ok(self.security.identities.show(name, owner)),
-            Request::DeriveCredential(name) => self.security.identities.derive(name, false),
-            Request::DeriveRenewal(name) => self.security.identities.derive(name, true),
+            Request::DeriveCredential(name) => {
+                self.security.identities.derive(name, false, &self.security.keys)
+            }
+            Request::DeriveRenewal(name) => {
+                self.security.identities.derive(name, true, &self.security.keys)
+            }
             Request::Issue(name, id, key) => {
                 self.change_identity(&request, by, &|all| identities::issue(all, name, id, key))
             }
@@ -473,6 +477,7 @@ impl ControlThread {
             locations: &self.locations,
             words: self.shared.words(),
             settings: &self.cluster.settings,
+            encrypts_by_default: self.security.keys.encrypts_by_default(),
         }
     }
 

@@ -216,7 +216,7 @@ impl ControlThread {
         self.cluster.members.audit_refusal(self.controller.members(), &mut self.events);
         let verdict = self.currency(now);
         let (keys, events) = (&mut self.security.keys, &mut self.events);
-        keys.advance(now, events);
+        keys.advance(now, self.controller.levels().in_use(), events);
         self.security.rotation.poll(now, keys, &self.controller, &mut self.catch_up, events);
         self.security.operators.poll(now, &self.controller, &mut self.catch_up, events);
         self.admin.survey.poll(now, &self.controller, &self.cluster.members, &mut self.catch_up);

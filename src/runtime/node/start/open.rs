@@ -328,7 +328,12 @@ impl Front {
         // Only `doctor` reads it, so a full disk must not stop the start.
         let _ = custom_transport::record(&settings.node.data_dir, custom);
         let mut network = environment.network(settings, Arc::clone(&core_waker))?;
-        let (keys, guard) = KeyHandler::open(settings, &options.reload, network.can_encrypt())?;
+        let (keys, guard) = KeyHandler::open(
+            settings,
+            &options.reload,
+            network.can_encrypt(),
+            environment.has_custom_transport(),
+        )?;
         let guarded = network.set_guard(guard);
         let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
         if let Some(listener) = &options.listener {

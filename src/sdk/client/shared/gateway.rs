@@ -35,8 +35,7 @@ impl SharedGateway {
     /// # Errors
     /// Its threads cannot be started.
     pub fn new(config: &ClientConfig) -> io::Result<Self> {
-        let mut channel = config.clone();
-        (channel.credential_file, channel.resume, channel.session_name) = (None, None, None);
+        let mut channel = config.for_channel();
         channel.strict_order = false;
         let carrier = Multiplexed {
             config: channel,

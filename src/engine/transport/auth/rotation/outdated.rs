@@ -33,7 +33,7 @@ pub fn adopt(keys: &Keyring, member: &Keyring) -> Option<Keyring> {
     (is_outdated(&inventory(keys), member) && member.signer(KeyKind::Client).is_some()).then(|| {
         let mut adopted = member.clone();
         // Only an operator changes the encryption mode.
-        adopted.set_encryption(keys.encryption());
+        adopted.keep_encryption_of(keys);
         adopted.set_custody(member.custody().with_former(keys.custody().former));
         adopted
     })

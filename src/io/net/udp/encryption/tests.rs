@@ -1,7 +1,11 @@
 use std::net::UdpSocket;
+use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
 
 use super::*;
+use crate::net::cipher::short::is_short;
+use crate::net::cipher::suite::{Suite, credential_secret};
+use crate::net::cipher::{Cipher, Port};
 use crate::net::faults::FaultSettings;
 use crate::net::udp::{UdpNetwork, UdpSettings};
 use quorate_base::limits::DATAGRAM_BYTES_DEFAULT;
@@ -136,14 +140,124 @@ fn client_ignores_a_notice_from_an_address_that_it_has_not_asked() {
 }
 
 #[test]
-fn node_that_would_answer_in_clear_text_refuses_an_encrypting_client() {
+fn node_encrypts_to_an_encrypting_client_in_every_mode() {
     for mode in [Encryption::Off, Encryption::BetweenNodes] {
         let mut node = open(&node_settings(&[]), mode);
         let (mut client, to) = client(&node, Encryption::Required);
+        let back = Destination::Address(client.local_address().unwrap());
         client.send(to, &header(DatagramKind::LocalQuery, None), &[], BODY);
-        assert!(receive(&mut node, 1).is_empty());
-        assert!(receive(&mut client, 1).is_empty());
-        assert_eq!(client.counters().refused, [1, 0, 0, 0]);
+        assert_eq!(receive(&mut node, 1), [BODY]);
+        node.send(back, &header(DatagramKind::LocalAnswer, Some(0)), &[], BODY);
+        assert_eq!(receive(&mut client, 1), [BODY]);
+
+        // The address gets a new owner, who does not encrypt.
+        client.set_guard(Authenticator::new(GROUP, Some(keys(Encryption::Off)), 0, None));
+        client.send(to, &header(DatagramKind::LocalQuery, None), &[], BODY);
+        assert_eq!(receive(&mut node, 2), [BODY]);
+        node.send(back, &header(DatagramKind::LocalAnswer, Some(0)), &[], BODY);
+        assert!(receive(&mut client, 2) == [BODY] && !client.encrypts());
+    }
+}
+
+fn finalized(settings: &UdpSettings) -> UdpNetwork {
+    let mut keys = keys(Encryption::Required);
+    keys.identity_mut().add(1, [9; SECRET_BYTES]).unwrap();
+    keys.set_short_envelope(true);
+    let mut network = UdpNetwork::open(settings).unwrap();
+    network.set_guard(Authenticator::new(GROUP, Some(keys), 0, None));
+    network
+}
+
+fn next(socket: &UdpSocket) -> Vec<u8> {
+    let mut buffer = [0; 2048];
+    let length = socket.recv(&mut buffer).unwrap();
+    buffer[..length].to_vec()
+}
+
+#[test]
+fn peer_gets_aegis_only_while_it_offers_that() {
+    for (port, kind, datagram_kind) in [
+        (Port::Data(NodeId(1)), KeyKind::Group, DatagramKind::Data),
+        (Port::Client, KeyKind::Client, DatagramKind::LocalQuery),
+    ] {
+        for is_finalized in [false, true] {
+            let peer = socket();
+            let is_member = kind == KeyKind::Group;
+            let members = [&peer];
+            let settings = node_settings(&members[..usize::from(is_member)]);
+            let mut node = if is_finalized {
+                finalized(&settings)
+            } else {
+                open(&settings, Encryption::Required)
+            };
+            let mut cipher = Cipher::new(GROUP, port, &keys(Encryption::Off));
+            for (count, offer) in (1..).zip([Suite::Aes256Gcm, Suite::Aegis128L, Suite::Aes256Gcm])
+            {
+                let sent = DatagramHeader {
+                    counter: count.into(),
+                    ..header(datagram_kind, is_member.then_some(1))
+                };
+                cipher.set_offer(offer);
+                peer.send_to(
+                    &cipher.encrypted(kind, sent.as_bytes()),
+                    node.local_address().unwrap(),
+                )
+                .unwrap();
+                assert_eq!(receive(&mut node, count).len(), 1);
+                node.send(
+                    Destination::Address(peer.local_addr().unwrap()),
+                    &header(datagram_kind, Some(0)),
+                    &[],
+                    BODY,
+                );
+                let expected = is_finalized && offer.min(Suite::of_host()) != Suite::Aes256Gcm;
+                assert_eq!(is_short(&next(&peer)), expected, "{port:?} {offer:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn forwarded_datagram_is_hidden_from_holders_of_the_client_key() {
+    let peer = socket();
+    let mut node = finalized(&node_settings(&[&peer]));
+    node.send(
+        Destination::Address(peer.local_addr().unwrap()),
+        &header(DatagramKind::Hello, None),
+        &[],
+        BODY,
+    );
+    assert_eq!(next(&peer)[3], KeyKind::Group as u8);
+}
+
+#[test]
+fn two_credentials_at_one_address_are_two_peers() {
+    let mut node = finalized(&node_settings(&[]));
+    let (mut client, to) = client(&node, Encryption::Off);
+    let own_key = |id| {
+        let keys = Keyring::of_credential(
+            id,
+            NonZeroU8::MIN,
+            credential_secret(&[9; SECRET_BYTES], GROUP, id),
+        );
+        Authenticator::new(GROUP, Some(keys), 0, None)
+    };
+    let senders = [1, 2].map(|id| {
+        client.set_guard(own_key(id));
+        client.send(to, &header(DatagramKind::LocalQuery, None), &[], BODY);
+        assert_eq!(receive(&mut node, id), [BODY]);
+        node.datagram(0).0
+    });
+    assert_eq!(senders.map(|sender| node.credential_of(sender)), [Some(1), Some(2)]);
+    assert_eq!(node.credential_of(client.local_address().unwrap()), None);
+    for (count, sender) in (1..).zip(senders) {
+        node.send(
+            Destination::Address(sender),
+            &header(DatagramKind::LocalAnswer, Some(0)),
+            &[],
+            BODY,
+        );
+        assert_eq!(receive(&mut client, count).len(), usize::from(count == 2));
     }
 }
 

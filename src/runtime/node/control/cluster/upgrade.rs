@@ -23,13 +23,18 @@ const ENABLES: [(u64, &str); 2] = [
     ),
     (
         LEVEL_11,
-        "the skipping of commands that panic, session names that continue under a renewed credential, and \
+        "a faster cipher, clients without the shared key, \
+         the skipping of commands that panic, session names that continue under a renewed credential, and \
          members that notice a volume that was set back and keep messages for each other's exporters",
     ),
 ];
 /// What finalizing changes in a cluster whose operator has not chosen the followers' durability level.
 const DISK_BY_DEFAULT: &str = "the durability disk/disk in place of disk/memory. Commands then also wait for a follower's \
                                disk. To keep disk/memory, first run `quorate set durability disk/memory`";
+
+/// What finalizing changes in a cluster whose key file says nothing about encryption.
+const ENCRYPTION_BY_DEFAULT: &str = "the encryption of all datagrams. Running clients follow by themselves. To keep them \
+     readable, first run `quorate key encryption off`, copy the key file to every node, and reload it";
 
 /// What this node knows of the upgrade.
 #[derive(Clone, Copy)]
@@ -39,6 +44,7 @@ pub(crate) struct View<'a> {
     pub(crate) locations: &'a LocationHandler,
     pub(crate) words: &'a SharedWords,
     pub(crate) settings: &'a ClusterSettings,
+    pub(crate) encrypts_by_default: bool,
 }
 
 /// A reason why the upgrade cannot be finalized.
@@ -122,7 +128,12 @@ impl View<'_> {
             ENABLES.into_iter().filter(|(level, _)| feature_level < *level).map(|(_, text)| text);
         let durability =
             self.settings.changes_at_finalize(feature_level).then_some(DISK_BY_DEFAULT);
-        features.chain(durability).map(str::to_owned).collect()
+        let is_due = self.encrypts_by_default && feature_level < LEVEL_11;
+        features
+            .chain(durability)
+            .chain(is_due.then_some(ENCRYPTION_BY_DEFAULT))
+            .map(str::to_owned)
+            .collect()
     }
 
     fn leads(self) -> bool {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+use super::keys::KeyHandler;
 use crate::node::control::core_link::CoreLink;
 use quorate_admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
@@ -124,7 +125,7 @@ impl IdentityHandler {
 
     /// The admin command `credential NAME`: derives a new credential, which is not valid until it is
     /// issued. The answer is secret, so the command is never forwarded.
-    pub(crate) fn derive(&self, name: IdentityName, renews: bool) -> Answer {
+    pub(crate) fn derive(&self, name: IdentityName, renews: bool, keys: &KeyHandler) -> Answer {
         let contents = self.directory.read();
         let key = contents.keys.first().ok_or_else(|| {
             Refusal::declined(
@@ -137,7 +138,10 @@ impl IdentityHandler {
             contents.registry.find(name).filter(|it| renews && it.key == key.fingerprint());
         let id =
             renewed.map_or_else(random_u64, |it| renewed_id(it.id, random_u64() as u32)).max(1);
-        let file = Credential::derive(&key, contents.group, name, id).to_toml();
+        let issuer = contents.keys.first_number().filter(|_| keys.has_short_envelope());
+        let file = Credential::derive(&key, contents.group, name, id)
+            .with_datagram_key(&key, issuer)
+            .to_toml();
         Ok(Response::Credential(DerivedCredential {
             id: Hex(id),
             key: Hex(key.fingerprint()),

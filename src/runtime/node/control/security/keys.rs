@@ -17,6 +17,7 @@ use quorate_admin::protocol::{Answer, Refusal, Response};
 use quorate_admin::status::{self, Counts};
 use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_assembly::key_exchange::KeyStep;
+use quorate_base::frame::levels::Capability;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_control::message::is_ours;
@@ -33,7 +34,8 @@ use quorate_transport::auth::keys::{Encryption, KeyKind, Keyring};
 /// Shortest time between two events about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
-const CANNOT_ENCRYPT: &str = "the key file turns encryption on, but this transport cannot encrypt";
+const CANNOT_ENCRYPT: &str = "the key file turns encryption on, but this transport cannot encrypt; run \
+     `quorate key encryption off`";
 
 const NO_KEY_FILE: &str = "keys.file is not set; set it and restart the node";
 
@@ -65,6 +67,10 @@ pub(crate) struct KeyHandler {
     switch: EncryptionSwitch,
     /// The core's network can encrypt.
     can_encrypt: bool,
+    /// A custom transport may wrap that network, and would hide from the core which credential a datagram has.
+    is_custom: bool,
+    /// The feature level that the log uses. It is 0 until that is known.
+    level: u64,
     /// Set from outside to have the key file read again.
     reload_requested: Arc<AtomicBool>,
     /// Carries reloaded keys to the core's authenticator.
@@ -85,13 +91,14 @@ impl KeyHandler {
         settings: &Settings,
         reload_requested: &Arc<AtomicBool>,
         can_encrypt: bool,
+        is_custom: bool,
     ) -> Result<(Self, Authenticator), NodeError> {
         let (handler, core) = Self::numbered(settings, reload_requested, first_number)?;
         if handler.switch.configured && !can_encrypt {
             let error = io::Error::new(io::ErrorKind::Unsupported, CANNOT_ENCRYPT);
             return Err(NodeError::Host { action: "opening the network", error });
         }
-        Ok((Self { can_encrypt, ..handler }, core))
+        Ok((Self { can_encrypt, is_custom, ..handler }, core))
     }
 
     /// For polling the other members of a stopped node. See [`first_probe_number`].
@@ -131,6 +138,8 @@ impl KeyHandler {
             ),
             guard: Authenticator::new(group, keys, first, None),
             can_encrypt: false,
+            is_custom: false,
+            level: 0,
             reload_requested: Arc::clone(reload_requested),
             to_core,
             untaken,
@@ -143,12 +152,37 @@ impl KeyHandler {
     /// Adds the MAC to a control datagram of node `own`, and encrypts it if the mode says so.
     pub(crate) fn protect(&mut self, own: NodeId, datagram: &mut Vec<u8>) {
         self.guard.append(own, datagram);
+        // A node that does not know the level yet must assume that its peers refuse plain datagrams.
+        let encrypts =
+            self.switch.mode() != Encryption::Off || (self.level == 0 && self.has_no_choice());
         if let Some(cipher) = &mut self.cipher
-            && self.switch.mode() != Encryption::Off
+            && encrypts
         {
             cipher.set_configured(self.switch.configured);
             *datagram = cipher.encrypted(KeyKind::Group, datagram);
         }
+    }
+
+    /// Whether the feature level decides on encryption, because the key file does not.
+    pub(crate) fn has_no_choice(&self) -> bool {
+        self.guard.keys().is_some_and(|keys| keys.chosen_encryption().is_none())
+    }
+
+    /// Whether this node starts to encrypt at the newest feature level.
+    pub(crate) fn encrypts_by_default(&self) -> bool {
+        self.can_encrypt && self.has_no_choice()
+    }
+
+    pub(crate) const fn has_short_envelope(&self) -> bool {
+        !self.is_custom && Capability::ShortEnvelope.is_enabled_at(self.level)
+    }
+
+    /// Follows a change of the key file or of the feature level.
+    fn configure(&mut self) {
+        let chosen = self.guard.keys().map_or(Some(false), Keyring::chosen_encryption);
+        let by_default = self.can_encrypt && Capability::ShortEnvelope.is_enabled_at(self.level);
+        self.switch.configured = chosen.unwrap_or(by_default);
+        self.send_to_core();
     }
 
     /// Undoes [`KeyHandler::protect`], or counts why the datagram is refused. See [`Authenticator::strip`].
@@ -194,7 +228,10 @@ impl KeyHandler {
 
     /// Reads the key file again if a signal asked for it, and advances a change of the
     /// encryption mode.
-    pub(crate) fn advance(&mut self, now: Nanos, events: &mut EventSink) {
+    pub(crate) fn advance(&mut self, now: Nanos, level: u64, events: &mut EventSink) {
+        if core::mem::replace(&mut self.level, level) != level {
+            self.configure();
+        }
         if self.reload_requested.swap(false, Ordering::AcqRel) {
             let _ = self.reload(events); // it reports its result
         }
@@ -210,9 +247,7 @@ impl KeyHandler {
                     "encrypting between nodes only: another member's key file turns encryption on, \
                      and this node's does not"
                 }
-                Encryption::Required => {
-                    "encryption is on: unencrypted datagrams and older clients are refused"
-                }
+                Encryption::Required => "encryption is on: unencrypted datagrams are refused",
             };
             events.encryption_changed(mode.name(), text);
         }
@@ -222,6 +257,7 @@ impl KeyHandler {
     fn send_to_core(&self) {
         let Some(mut keys) = self.guard.keys().cloned() else { return };
         keys.set_encryption(self.switch.mode());
+        keys.set_short_envelope(self.has_short_envelope());
         let _ = self.untaken.try_recv();
         let _ = self.to_core.try_send(keys); // the channel is empty, and has no other sender
     }
@@ -288,12 +324,12 @@ impl KeyHandler {
         if encrypts && !self.can_encrypt {
             return Err(KeyError::CannotEncrypt);
         }
-        self.switch.configured = encrypts;
+
         if let Some(cipher) = &mut self.cipher {
             cipher.set_keys(&keys);
         }
         self.guard.set_keys(keys);
-        self.send_to_core();
+        self.configure();
         Ok(())
     }
 
