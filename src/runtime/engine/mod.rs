@@ -378,7 +378,7 @@ impl Engine {
     /// Opens the single-node group in `path`, and creates it if the directory is empty or missing.
     ///
     /// The defaults apply: an entry commits once it is synced to disk, the node listens on free
-    /// loopback ports, and events go only to `events.jsonl`.
+    /// loopback ports, only a client with its private file `group.key` gets in, and events go only to `events.jsonl`.
     ///
     /// # Errors
     /// See [`EngineError`]. For example, another process may have locked the directory, or the log may

@@ -1,4 +1,4 @@
-//! The directory of a single-node group: its configuration file and its ports.
+//! The directory of a single-node group: its configuration file, its keys and its ports.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -17,11 +17,14 @@ use quorate_journal::state::node_state::NODE_STATE_NAME;
 use quorate_sdk::config::{
     Bootstrap, BootstrapMember, ConfigBuilder, Origin, Settings, TransportKind, Value,
 };
+use quorate_sdk::security::key_file::{draw_keys, replace};
+use quorate_transport::auth::keys::KeyKind;
 
 /// The name of the configuration file in an engine's directory.
 pub const ENGINE_FILE: &str = "engine.toml";
 /// The node's data directory, inside the engine's directory.
 const NODE_FOLDER: &str = "node-0";
+const KEY_FILE: &str = "group.key";
 
 /// Loads the settings of the cluster in `folder`, or bootstraps a cluster if there is none.
 pub(super) fn settings(
@@ -36,8 +39,14 @@ pub(super) fn settings(
     // when it starts. If another process gets it in between, the start only fails.
     let lock =
         FileDisk::open(&data_dir).map_err(|error| EngineError::Node(NodeError::Disk(error)))?;
-    match fs::read_to_string(&file) {
-        Ok(text) => reopen(&file, &text, environment, start),
+    let settings = match fs::read_to_string(&file) {
+        Ok(mut text) => {
+            // The clients of an engine whose addresses its program has set may be on other hosts, and lack the keys.
+            if !has_fixed_addresses(&check(&file, &text, start)?, &file) {
+                text = with_keys(&file, text, start)?;
+            }
+            reopen(&file, &text, environment, start)
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let disk = environment.disk(&lock).map_err(EngineError::Node)?;
             if disk.open(NODE_STATE_NAME).is_ok() {
@@ -46,7 +55,38 @@ pub(super) fn settings(
             found(&folder, &file, environment, start, service)
         }
         Err(error) => Err(at(&file)(error)),
+    }?;
+    // No other node shares these keys, so lost ones can be replaced, as after a restore.
+    let keys = folder.join(KEY_FILE);
+    if settings.keys.file.as_ref() == Some(&keys) && settings.members.len() == 1 && !keys.exists() {
+        create_keys(&keys, environment).map_err(at(&keys))?;
     }
+    Ok(settings)
+}
+
+/// Makes the configuration file name a key file, unless the settings have one. Returns the file's text.
+fn with_keys(file: &Path, text: String, start: &StartOptions) -> Result<String, EngineError> {
+    if check(file, &text, start)?.keys.file.is_some() {
+        return Ok(text);
+    }
+    let line = format!("[keys]\nfile = \"{KEY_FILE}\"");
+    let text = if text.contains("\n[keys]") {
+        text.replacen("\n[keys]", &format!("\n{line}"), 1)
+    } else {
+        format!("{text}\n{line}\n")
+    };
+    check(file, &text, start)?;
+    write_whole(file, &text).map_err(at(file))?;
+    Ok(text)
+}
+
+fn create_keys(path: &Path, environment: &dyn AnyEnvironment) -> io::Result<()> {
+    let mut keys = draw_keys()?;
+    // A custom transport encrypts from the first entry on, if it can.
+    if !environment.has_custom_transport() {
+        keys.choose_encryption(true);
+    }
+    replace(&path.with_extension("new"), path, &keys.text(&KeyKind::ALL))
 }
 
 fn at(path: &Path) -> impl FnOnce(io::Error) -> EngineError {
@@ -90,6 +130,10 @@ fn found(
         {
             founding.settings.push((name.clone(), plain(&assigned.value)));
         }
+    }
+    if chosen.keys.file.is_none() {
+        let path = folder.join(KEY_FILE).to_string_lossy().replace('$', "$$");
+        founding.settings.push(("keys.file".to_owned(), path));
     }
     let text = text(&founding)?;
     write_whole(file, &text).map_err(at(file))?;

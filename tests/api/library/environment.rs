@@ -63,6 +63,9 @@ fn one_node_keeps_its_log_where_the_program_says() {
     let mut names = files(folder.path());
     // These exist only if a command happened to be slow.
     names.retain(|name| !name.starts_with(".slow-"));
+    for key_file in ["datagrams.from", "group.key"] {
+        names.remove(names.iter().position(|name| name == key_file).unwrap());
+    }
     assert_eq!(
         names[..5],
         [".custom-storage", ".custom-transport", "engine.toml", "events.jsonl", "lock"]
