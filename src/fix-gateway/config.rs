@@ -26,6 +26,7 @@ use quorate_machine::fix::{Dictionary, Version};
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::config::paths;
 use quorate_sdk::security::credential::Credential;
+use quorate_sdk::security::key_file::check_private;
 
 const COUNTERPARTIES_MAX: usize = 1024;
 const COMP_ID_BYTES_MAX: usize = 64;
@@ -34,6 +35,7 @@ const CLUSTER_TIMEOUT_S: u64 = 5;
 /// The settings of a [`Gateway`](super::Gateway).
 #[derive(Clone)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools)] // each is a key of the file
 pub struct GatewayConfig {
     /// The cluster. Counterparties are disconnected when it has not served for `client.timeout`.
     pub client: ClientConfig,
@@ -51,10 +53,14 @@ pub struct GatewayConfig {
     pub counterparties: Vec<Counterparty>,
     /// A PEM file with a certificate chain and its key. With it, the gateway requires TLS.
     pub certificate: Option<PathBuf>,
+    /// Listens without a certificate also on other addresses than loopback.
+    pub plaintext: bool,
     /// Accepts TLS 1.2 as well as TLS 1.3.
     pub allow_tls12: bool,
     /// Where to serve `/metrics` over HTTP.
     pub metrics: Option<SocketAddr>,
+    /// Names counterparties in metrics that are served on another address than loopback.
+    pub metric_names: bool,
     /// The node from which to read outbound messages while it is up.
     pub node: Option<NodeId>,
 }
@@ -207,6 +213,11 @@ pub struct Counterparty {
     /// Connects over TLS, and checks the server's certificate.
     #[serde(default)]
     pub tls: bool,
+    /// Connects without TLS although an address is not on loopback, as over a cross-connect. The
+    /// password and the orders then travel in clear text.
+    // Manual: fix-protocol.md#tls
+    #[serde(default)]
+    pub plaintext: bool,
     /// A PEM file with the authorities of the server's certificate. It may instead hold that
     /// certificate itself, whose names are then not checked.
     /// Default: The host's authorities.
@@ -220,8 +231,10 @@ pub struct Counterparty {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[allow(clippy::struct_excessive_bools)] // each is a key of the file
 struct Fields {
-    /// The cluster's client file, which must have `outputs`. Its `credential_file` is not used.
+    /// The cluster's client file, which must have `outputs`. Without `key_file`, its credential is the
+    /// gateway's own.
     // Manual: client-file.md
     client: PathBuf,
     /// The gateway's `SenderCompID`. A `comp_id` has 1 to 64 printable ASCII characters, without a
@@ -241,6 +254,15 @@ struct Fields {
     /// must use TLS.
     // Manual: fix-protocol.md#tls
     certificate: Option<PathBuf>,
+    /// Listens without `certificate` although the address is not on loopback. Passwords and orders
+    /// then travel in clear text.
+    // Manual: fix-protocol.md#tls
+    #[serde(default)]
+    plaintext: bool,
+    /// Names the counterparties in `/metrics` although its address is not on loopback.
+    // Manual: metrics.md#names-of-customers
+    #[serde(default)]
+    metric_names: bool,
     /// Allows TLS 1.2 as well as TLS 1.3, also when dialling.
     #[serde(default)]
     allow_tls12: bool,
@@ -271,6 +293,8 @@ impl GatewayConfig {
             lenient: false,
             counterparties: Vec::new(),
             certificate: None,
+            plaintext: false,
+            metric_names: false,
             allow_tls12: false,
             metrics: None,
             node: None,
@@ -295,6 +319,10 @@ impl GatewayConfig {
                 escape::text(&without_secret(error.message())).chars().take(300).collect();
             wrong(format!("line {}: {message}", before.matches('\n').count() + 1))
         })?;
+        if fields.counterparty.iter().any(Counterparty::has_secret) {
+            check_private(path)
+                .map_err(|error| wrong(format!("it has a password or a secret, but {error}")))?;
+        }
         fields.defaults.check().map_err(|error| wrong(format!("defaults: {error}")))?;
         for party in fields.counterparty.iter_mut().filter(|party| !party.ignore_defaults) {
             fields.defaults.apply(party);
@@ -320,6 +348,8 @@ impl GatewayConfig {
             lenient: fields.lenient,
             counterparties: fields.counterparty,
             certificate: fields.certificate,
+            plaintext: fields.plaintext,
+            metric_names: fields.metric_names,
             allow_tls12: fields.allow_tls12,
             ..config
         })
@@ -364,8 +394,24 @@ impl GatewayConfig {
         Ok(())
     }
 
-    pub(super) fn check_port(&self, has_port: bool) -> Result<(), GatewayError> {
-        match self.counterparties.iter().find(|party| !has_port && !party.is_dialled()) {
+    /// Checks the address on which the gateway listens, if it has one.
+    ///
+    /// # Errors
+    /// A counterparty needs a port, or the port would take passwords in clear text.
+    #[doc(hidden)]
+    pub fn check_port(&self, port: Option<SocketAddr>) -> Result<(), GatewayError> {
+        let exposed = port.filter(|address| !address.ip().to_canonical().is_loopback());
+        let accepts = self.counterparties.iter().any(|party| !party.is_dialled());
+        if let Some(address) = exposed
+            && accepts
+            && self.certificate.is_none()
+            && !self.plaintext
+        {
+            let reason = "passwords and orders would cross the network in clear text. In the gateway file, set \
+                          `certificate` for TLS, or `plaintext = true`";
+            return Err(GatewayError::new(format!("cannot listen on {address}"), reason));
+        }
+        match self.counterparties.iter().find(|party| port.is_none() && !party.is_dialled()) {
             Some(party) => {
                 let reason = "it has no connect address, so start the gateway with --listen";
                 Err(GatewayError::new(
@@ -410,6 +456,13 @@ impl Counterparty {
         ];
         let listed = core::iter::once(&mut self.credential).chain(&mut self.dictionary);
         listed.chain(optional.into_iter().flatten())
+    }
+
+    fn has_secret(&self) -> bool {
+        /// `RawData`, `NewPassword`, `EncryptedPassword` and `EncryptedNewPassword`.
+        const SECRET_TAGS: [&str; 4] = ["96", "925", "1402", "1404"];
+        let has_field = SECRET_TAGS.iter().any(|tag| self.logon_fields.contains_key(*tag));
+        self.password.is_some() || self.logon_secret.is_some() || has_field
     }
 
     pub(super) fn is_dialled(&self) -> bool {

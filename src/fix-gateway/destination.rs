@@ -20,6 +20,7 @@ use quorate_machine::fix::input::is_session_message;
 use quorate_machine::fix::outlet::is_new_order;
 use quorate_machine::fix::terms::{DialTerms, KIND_BYTES_MAX, LineTerms, Terms};
 use quorate_machine::fix::{Version, tag};
+use quorate_sdk::names::Endpoint;
 use quorate_sdk::security::certificates::counterparty::SetupError;
 use quorate_sdk::security::certificates::dialled::client_config;
 use quorate_sdk::security::certificates::explain;
@@ -47,6 +48,12 @@ pub(super) enum DestinationError {
     Accepting(&'static str),
     #[error("connect has {}; expected a host and a port, such as \"fix.example.com:9876\"", quoted(.0))]
     Address(String),
+    #[error(
+        "the password and the orders would cross the network to {} in clear text; set `tls = true`, or \
+         `plaintext = true`",
+        quoted(.0)
+    )]
+    Plaintext(String),
     #[error("{key} has {count} entries; the limit is {max}")]
     TooMany { key: &'static str, count: usize, max: usize },
     #[error("{key} is {value}; expected {min} to {max}")]
@@ -106,6 +113,7 @@ pub(super) fn check(
             ("logon_fields", !party.logon_fields.is_empty()),
             ("header_fields", !party.header_fields.is_empty()),
             ("tls", party.tls),
+            ("plaintext", party.plaintext),
         ]));
         return key.map_or(Ok(()), |key| Err(DestinationError::Needs { key, needed: "connect" }));
     }
@@ -151,7 +159,18 @@ pub(super) fn check(
     }
     party.cancel_types.iter().try_for_each(|kind| check_cancel_type(kind))?;
     additions(party)?;
+    check_plaintext(party)?;
     tls_config(config, party).map(drop)
+}
+
+fn check_plaintext(party: &Counterparty) -> std::result::Result<(), DestinationError> {
+    let is_local = |host| Endpoint::from_host_port(host, 1).is_ok_and(|it| it.is_loopback());
+    match party.connect.iter().find(|address| !host_of(address).is_ok_and(is_local)) {
+        Some(address) if !party.tls && !party.plaintext => {
+            Err(DestinationError::Plaintext(address.clone()))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_cancel_type(kind: &str) -> std::result::Result<(), DestinationError> {

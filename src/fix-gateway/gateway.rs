@@ -61,7 +61,7 @@ impl Gateway {
         address: Option<SocketAddr>,
         config: GatewayConfig,
     ) -> Result<Self, GatewayError> {
-        config.check_port(address.is_some())?;
+        config.check_port(address)?;
         let roster = Roster::new(config, None)?;
         let config = &roster.config;
         open_files::raise_limit();
@@ -72,7 +72,7 @@ impl Gateway {
         let report = Report::new().map_err(cannot_start)?;
         report.doubts(config);
         let shared = Shared {
-            has_port: listener.is_some(),
+            port: address,
             roster: RwLock::new(Arc::new(roster)),
             reloading: Mutex::default(),
             report,

@@ -105,6 +105,15 @@ fn answer(shared: &Shared, path: &str) -> Response<String> {
 fn page(shared: &Shared) -> String {
     let (report, roster) = (&shared.report, shared.roster());
     let mut page = Page::default();
+    let is_local =
+        roster.config.metrics.is_some_and(|address| address.ip().to_canonical().is_loopback());
+    let has_names = is_local || roster.config.metric_names;
+    let named: Vec<_> = roster
+        .members()
+        .map(|member| {
+            (if has_names { member.party.comp_id.as_str() } else { member.alias }, member)
+        })
+        .collect();
     page.metric("fix_refused_total", "Connections that ended without logging on.")
         .value(report.refused.get());
     page.metric("fix_events_dropped_total", "Events that stderr did not accept.")
@@ -113,10 +122,10 @@ fn page(shared: &Shared) -> String {
         .value(report.reloads.get());
     page.metric("fix_reload_failed", "1 if the last reload was refused (Q-1561).")
         .value(u8::from(report.has_reload_failed.load(Relaxed)));
-    let scheduled = roster.members().map(|member| member.party).filter(|party| party.has_hours());
-    let states = scheduled.map(|party| {
-        let is_open = party.rules().is_ok_and(|(_, it)| it.period_at(wall_time()).is_ok());
-        (party.comp_id.as_str(), u8::from(is_open))
+    let scheduled = named.iter().filter(|(_, member)| member.party.has_hours());
+    let states = scheduled.map(|(name, member)| {
+        let is_open = member.party.rules().is_ok_and(|(_, it)| it.period_at(wall_time()).is_ok());
+        (*name, u8::from(is_open))
     });
     page.metric("fix_schedule_open", "1 during an open period.").by("counterparty", states);
     let group = format!("{:016x}", roster.config.client.group.0);
@@ -124,22 +133,22 @@ fn page(shared: &Shared) -> String {
         "fix_counterparty_info",
         "Always 1. The labels name the cluster and the credential.",
     );
-    for member in roster.members() {
-        let (id, identity) = (member.party.comp_id.as_str(), member.identity.as_str());
-        page.series(&[("counterparty", id), ("group", &group), ("identity", identity)], 1);
+    for (name, member) in &named {
+        let identity = if has_names { member.identity.as_str() } else { member.alias };
+        page.series(&[("counterparty", name), ("group", &group), ("identity", identity)], 1);
     }
     page.metric("fix_logon_refused", "1 while the last Logon to a venue has failed (Q-1571).");
-    for member in roster.members().filter(|member| member.party.is_dialled()) {
-        let text = member.account.refusal().clone();
-        page.series(
-            &[("counterparty", member.party.comp_id.as_str()), ("text", &text)],
-            u8::from(!text.is_empty()),
-        );
+    for (name, member) in named.iter().filter(|(_, member)| member.party.is_dialled()) {
+        let refusal = member.account.refusal().clone();
+        // A venue's text may have the names of both sides.
+        let text =
+            if has_names || refusal.is_empty() { &refusal } else { "See the gateway's events." };
+        page.series(&[("counterparty", name), ("text", text)], u8::from(!text.is_empty()));
     }
     let mut each = |name, help, counter: fn(&Counters) -> &Counter| {
-        let ids = roster.members().map(|member| member.party.comp_id.as_str());
-        let values = roster.members().map(|member| counter(&member.account.counters).get());
-        page.metric(name, help).by("counterparty", ids.zip(values));
+        let values =
+            named.iter().map(|(party, member)| (*party, counter(&member.account.counters).get()));
+        page.metric(name, help).by("counterparty", values);
     };
     each("fix_logged_on", "Connections that are logged on.", |it| &it.logged_on);
     each("fix_logons_total", "Accepted Logons.", |it| &it.logons);

@@ -43,7 +43,7 @@ impl GatewayHandle {
                 return Err(GatewayError::new(key, "a change needs a restart of the gateway"));
             }
         }
-        config.check_port(self.0.has_port)?;
+        config.check_port(self.0.port)?;
         let new = Roster::new(config, Some(&old))?;
         read_certificate(&new.config).map_err(|why| GatewayError::new("TLS", why))?;
         report.doubts(&new.config);

@@ -17,7 +17,7 @@ pub(super) struct Roster {
     pub(super) config: GatewayConfig,
     pub(super) dialects: Dialects,
     /// In the order of the configured counterparties.
-    accounts: Vec<(IdentityName, Arc<Account>)>,
+    accounts: Vec<(IdentityName, String, Arc<Account>)>,
 }
 
 /// What a gateway remembers of a counterparty across connections and reloads.
@@ -41,6 +41,8 @@ pub(super) struct Member<'a> {
     pub(super) party: &'a Counterparty,
     /// The name in its credential when the roster was made.
     pub(super) identity: IdentityName,
+    /// What stands for both its names where strangers can read them.
+    pub(super) alias: &'a str,
     pub(super) account: &'a Arc<Account>,
 }
 
@@ -58,16 +60,21 @@ impl Roster {
         let mut accounts = Vec::new();
         for party in &config.counterparties {
             let wrong = |error| GatewayError::new(format!("counterparty {}", party.comp_id), error);
-            let identity = Credential::load(&party.credential).map_err(wrong)?.name();
+            let credential = Credential::load(&party.credential).map_err(wrong)?;
             let account = known.get(&party.comp_id).map(|&account| Arc::clone(account));
-            accounts.push((identity, account.unwrap_or_default()));
+            accounts.push((credential.name(), credential.alias(), account.unwrap_or_default()));
         }
         Ok(Self { config, dialects, accounts })
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = Member<'_>> {
         let pairs = self.config.counterparties.iter().zip(&self.accounts);
-        pairs.map(|(party, (identity, account))| Member { party, identity: *identity, account })
+        pairs.map(|(party, (identity, alias, account))| Member {
+            party,
+            identity: *identity,
+            alias,
+            account,
+        })
     }
 
     pub(super) fn find(&self, comp_id: &[u8]) -> Option<Member<'_>> {

@@ -11,13 +11,14 @@ use super::report::Report;
 use super::roster::Roster;
 use quorate_machine::fix::Input;
 use quorate_machine::fix::window::Activity;
+use std::net::SocketAddr;
 
 pub(super) struct Shared {
     pub(super) roster: RwLock<Arc<Roster>>,
     /// Held during a reload.
     pub(super) reloading: Mutex<()>,
     /// The gateway accepts connections.
-    pub(super) has_port: bool,
+    pub(super) port: Option<SocketAddr>,
     pub(super) report: Report,
     pub(super) reach: Reach,
     pub(super) detour: Detour,

@@ -142,6 +142,8 @@ fn settings(
         ("output.mold.request_networks", vec![feed.ip().to_string()]),
     ];
     let mut also: Vec<_> = OUTPUT_KEYS.into_iter().zip(outputs).collect();
+    // The hosts of the gateways get no trust file.
+    also.push(("output.tls", "false".to_owned()));
     also.extend(PATIENCE.map(|(key, value)| (key, value.to_owned())));
     let fleet = fleet.clone();
     Ok(GroupSettings {

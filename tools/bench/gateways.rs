@@ -32,6 +32,7 @@ client = 'client.toml'
 comp_id = 'VENUE'
 dictionary = 'fix.xml'
 cluster_timeout_s = 60
+plaintext = true
 [[counterparty]]
 comp_id = 'ALICE'
 credential = 'accounts/alice.credential'

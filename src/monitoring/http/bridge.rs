@@ -30,6 +30,7 @@ use quorate_edge::net::panels::PanelPort;
 use quorate_machine::service::IdentityName;
 use quorate_machine::service::fix_acceptor::Row;
 use quorate_sdk::security::certificates::Credentials;
+use quorate_sdk::security::directory::Directory;
 
 /// Jobs that wait for the control thread.
 const JOBS_MAX: usize = 64;
@@ -68,6 +69,8 @@ pub struct Sample {
     /// For each dialled session, whether it is unreconciled.
     pub fix_unreconciled: Arc<[(IdentityName, bool)]>,
     pub margins: Arc<[Measured]>,
+    /// The credentials, for the aliases of identities.
+    pub identities: Directory,
     /// The time of the last backup in seconds since the epoch, or 0.
     pub backup_at_s: u64,
     /// Whether one of the health problems is that snapshots keep failing.

@@ -7,13 +7,14 @@ use serde_json::Value;
 
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
+use super::names::Names;
 use quorate_admin::protocol::edges::Edge;
 use quorate_admin::sites::Site;
 use quorate_admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
 use quorate_admin::telemetry::subscribers::Measured;
 use quorate_admin::upgrade::UpgradeState;
 use quorate_base::frame::members::MemberRole;
-use quorate_base::frame::output::IdentityName;
+
 use quorate_edge::api::views::ownership;
 use quorate_journal::output::Margin;
 use quorate_machine::service::fix_acceptor::Row;
@@ -36,7 +37,9 @@ pub(super) fn render(
     sample: &Sample,
     http_refusals: &[(&str, u64)],
     http_until: Option<SystemTime>,
+    has_names: bool,
 ) -> String {
+    let names = if has_names { Names::Shown } else { Names::Aliased(&sample.identities) };
     let (mut page, status) = (Page::default(), &sample.status);
     node(&mut page, status);
     clock(&mut page, &status.clock);
@@ -45,7 +48,7 @@ pub(super) fn render(
     members(&mut page, sample);
     sites(&mut page, &status.sites);
     clients(&mut page, status);
-    margins(&mut page, &sample.margins);
+    margins(&mut page, &sample.margins, names);
     capacities(&mut page, &status.capacities);
     service(&mut page, status);
     network(&mut page, status);
@@ -58,7 +61,7 @@ pub(super) fn render(
     locations(&mut page, sample);
     page.metric("http_refusals_total", "Refused HTTP requests and connections.")
         .by("reason", http_refusals.iter().copied());
-    fix_sessions(&mut page, sample);
+    fix_sessions(&mut page, sample, names);
     page.into_text()
 }
 
@@ -305,12 +308,15 @@ fn clients(page: &mut Page, status: &Status) {
         .value(output.messages);
 }
 
-fn margins(page: &mut Page, all: &[Measured]) {
+fn margins(page: &mut Page, all: &[Measured], names: Names<'_>) {
     let mut by_subscriber = |name: &'static str, help: &str, value: fn(&Measured) -> f64| {
         page.metric(name, help);
         for measured @ Measured { label: (identity, stream), .. } in all {
-            let identity = identity.as_ref().map_or("-", IdentityName::as_str);
-            page.series(&[("identity", identity), ("stream", stream.as_str())], value(measured));
+            let identity = identity.map_or_else(|| "-".to_owned(), |name| names.identity(name));
+            page.series(
+                &[("identity", &identity), ("stream", &names.stream(*stream))],
+                value(measured),
+            );
         }
     };
     let help = "1 if the subscriber is connected; 0 if the node only remembers its position.";
@@ -389,10 +395,12 @@ fn storage(page: &mut Page, status: &Status) {
         .value(history.filled);
 }
 
-fn fix_sessions(page: &mut Page, sample: &Sample) {
-    let all = &sample.fix_sessions;
+fn fix_sessions(page: &mut Page, sample: &Sample, names: Names<'_>) {
+    let all: Vec<_> =
+        sample.fix_sessions.iter().map(|row| (names.identity(row.party), row)).collect();
     let mut by_party = |name: &'static str, help: &str, value: fn(&Row) -> u64| {
-        page.metric(name, help).by("identity", all.iter().map(|it| (it.party.as_str(), value(it))));
+        page.metric(name, help)
+            .by("identity", all.iter().map(|(party, row)| (party.as_str(), value(row))));
     };
     by_party("fix_session_logged_on", "1 if the counterparty has a connection.", |it| {
         it.is_logged_on.into()
@@ -409,12 +417,16 @@ fn fix_sessions(page: &mut Page, sample: &Sample) {
     by_party("fix_session_backlog_messages", "Reports that are not known to have arrived.", |it| {
         it.backlog
     });
-    let dialled = sample.fix_unreconciled.iter();
+    let dialled: Vec<_> =
+        sample.fix_unreconciled.iter().map(|it| (names.identity(it.0), it.1)).collect();
     page.metric(
         "fix_session_unreconciled",
         "1 while a dialled venue may have orders that were lost.",
     )
-    .by("identity", dialled.map(|(party, is_marked)| (party.as_str(), u64::from(*is_marked))));
+    .by(
+        "identity",
+        dialled.iter().map(|(party, is_marked)| (party.as_str(), u64::from(*is_marked))),
+    );
 }
 
 fn locations(page: &mut Page, sample: &Sample) {

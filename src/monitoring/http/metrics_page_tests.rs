@@ -73,6 +73,7 @@ fn served() -> String {
             margin: Margin { messages: 0, left_permille: 0 },
         }]
         .into(),
+        identities: quorate_sdk::security::directory::Directory::default(),
         backup_at_s: 0,
         snapshots_fail: false,
     };
@@ -85,7 +86,7 @@ fn served() -> String {
         health: Health::default(),
     };
     let (refusals, expiry) = (SharedState::default().refusals(), std::time::UNIX_EPOCH);
-    outage::render(&vitals) + &metrics::render(&sample, &refusals, Some(expiry))
+    outage::render(&vitals) + &metrics::render(&sample, &refusals, Some(expiry), true)
 }
 
 fn tables(served: &str) -> String {

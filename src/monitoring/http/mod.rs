@@ -16,6 +16,7 @@ pub(crate) mod message;
 mod metrics;
 #[cfg(test)]
 mod metrics_page_tests;
+mod names;
 mod outage;
 mod pace;
 mod panel;

@@ -40,7 +40,9 @@ fn metrics_page(context: &Context, sample: Option<Arc<Sample>>) -> Bytes {
     let shown =
         sample.clone().or_else(|| outage::updated(&*bridge.last_sample()?, &vitals).map(Arc::new));
     let text = match shown {
-        Some(shown) => metrics::render(&shown, &bridge.state.refusals(), until),
+        Some(shown) => {
+            metrics::render(&shown, &bridge.state.refusals(), until, context.http.has_metric_names)
+        }
         None => metrics::render_unsampled(&context.identity, vitals.disk_stalled),
     };
     let page = Bytes::from(text + &outage::render(&vitals));

@@ -17,6 +17,8 @@ pub struct HttpSettings {
     pub certificate: Option<PathBuf>,
     /// The DNS names under which browsers may open the console, in lower case.
     pub hosts: Vec<String>,
+    /// Metrics name identities. Otherwise they have aliases.
+    pub has_metric_names: bool,
 }
 
 #[cfg(feature = "http")]
@@ -54,5 +56,7 @@ pub(super) fn read(
     if !hosts.iter().all(|name| name.chars().all(is_allowed)) {
         return Err(invalid("http.hosts", "expected DNS names without ports, separated by commas"));
     }
-    Ok(HttpSettings { listen, certificate, hosts })
+    let is_local = listen.is_some_and(|address| address.ip().to_canonical().is_loopback());
+    let has_metric_names = is_local || value("http.metric_names") == Some(Value::Flag(true));
+    Ok(HttpSettings { listen, certificate, hosts, has_metric_names })
 }

@@ -667,6 +667,12 @@ pub const KEYS: &[Key] = &[
         "PEM file with the certificate chain and private key that browsers and scrapers see. It is read again when it changes.",
     ),
     key(
+        "http.metric_names",
+        ValueKind::Flag,
+        Default::Flag(false),
+        "Name identities and their private streams in `/metrics`, which needs no login, although http.listen is not on loopback. Otherwise an alias stands for each.",
+    ),
+    key(
         "http.hosts",
         ValueKind::Text(1024),
         Default::Absent("IP addresses, localhost and the node's own names"),
@@ -681,7 +687,7 @@ pub const KEYS: &[Key] = &[
     key(
         "output.tls",
         ValueKind::Flag,
-        Default::Flag(false),
+        Default::Absent("true, unless the port is on loopback or the cluster has no keys"),
         "Require TLS 1.3 from subscribers. Needs keys.certificate, and the same value on all nodes.",
     ),
     key(

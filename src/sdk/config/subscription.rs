@@ -20,6 +20,8 @@ pub struct SubscriptionSettings {
     /// Where subscribers reach the members, this node first.
     pub addresses: Vec<(NodeId, Endpoint)>,
     pub tls: bool,
+    /// TLS is on only because `output.tls` is not set.
+    pub is_tls_by_default: bool,
     pub(crate) subscribers_max: usize,
     pub timeouts: Timeouts,
     pub mold: Option<MoldSettings>,
@@ -51,10 +53,6 @@ pub(super) fn read(
     value: &dyn Fn(&str) -> Option<Value>,
 ) -> Result<SubscriptionSettings, Invalid> {
     let keys = Keys(value);
-    let tls = value("output.tls") == Some(Value::Flag(true));
-    if tls && values.keys.certificate.is_none() {
-        return Err(invalid("output.tls", "requires keys.certificate"));
-    }
     let advertised = |place: usize| endpoint(&value(&format!("members.{place}.output"))?);
     let own = values.members.iter().position(|member| member.id == values.node.id);
     let own = own.expect("the node is a member");
@@ -83,10 +81,23 @@ pub(super) fn read(
     };
     let mut addresses: Vec<_> = values.members.iter().enumerate().filter_map(address_of).collect();
     addresses.sort_by_key(|&(node, _)| node != values.node.id);
+    let is_remote = |(_, at): &(NodeId, Endpoint)| !at.is_loopback();
+    let is_exposed = listen.map_or_else(
+        || addresses.iter().any(is_remote),
+        |at| !at.ip().to_canonical().is_loopback(),
+    );
+    let has_secrets = values.keys.file.is_some() || values.keys.certificate.is_some();
+    let is_tls_by_default = value("output.tls").is_none() && is_exposed && has_secrets;
+    let tls = is_tls_by_default || value("output.tls") == Some(Value::Flag(true));
+    if tls && values.keys.certificate.is_none() {
+        let why = "requires keys.certificate. Set output.tls = false to send passwords and messages in clear text";
+        return Err(invalid("output.tls", why));
+    }
     Ok(SubscriptionSettings {
         listen,
         addresses,
         tls,
+        is_tls_by_default,
         subscribers_max: keys.number("output.subscribers_max") as usize,
         timeouts: Timeouts {
             login_ns: keys.number("output.login_timeout_ms") * Nanos::MILLISECOND,

@@ -28,6 +28,7 @@ mod output_files;
 mod panels;
 mod panics;
 mod placement;
+mod private_by_default;
 mod program;
 mod providers;
 mod publishing;

@@ -44,8 +44,9 @@ refuses() {
 }
 
 echo '=== a client and the FIX gateways'
-printf '%s\n' 'client = "client.toml"' 'comp_id = "VENUE"' 'dictionary = "fix.xml"' 'cluster_timeout_s = 30' \
+printf '%s\n' 'client = "client.toml"' 'comp_id = "VENUE"' 'dictionary = "fix.xml"' 'cluster_timeout_s = 30' 'plaintext = true' \
   '[[counterparty]]' 'comp_id = "ALICE"' 'credential = "alice.credential"' > fix.toml
+touch gateway.pem
 . ./page-on-clients
 : > acknowledged
 python3 trader.py fix/alice.credential db-{0,1,2}.example.com >> acknowledged &

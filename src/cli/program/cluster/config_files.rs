@@ -16,6 +16,8 @@ use quorate_sdk::security::key_file::read_keys;
 use quorate_transport::auth::keys::KeyKind;
 
 use super::delta_control;
+use quorate_base::frame::levels::{LEVEL_9_MARKER, LEVEL_11_MARKER};
+use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 #[derive(Default)]
 pub(crate) struct Findings {
@@ -74,9 +76,22 @@ pub(crate) fn check(settings: &Settings) -> Findings {
         let user = owned.into_iter().find_map(|path| Some(path?.metadata().ok()?.uid()));
         Ok(ArchiveFolder::new(path).warning(user))
     });
+    findings.errors.extend(surprising_tls(settings));
     findings.warnings.extend(settings.site_warning());
     findings.errors.extend(delta_control::load(settings).err().map(|error| error.to_string()));
     findings
+}
+
+/// The subscribers of a cluster that an earlier release has served expect no TLS unless the file asks for it.
+fn surprising_tls(settings: &Settings) -> Option<String> {
+    let has = |name: &str| settings.node.data_dir.join(name).exists();
+    let is_earlier = has(NODE_STATE_NAME) && has(LEVEL_9_MARKER) && !has(LEVEL_11_MARKER);
+    (settings.subscription().is_tls_by_default && is_earlier).then(|| {
+        "output.tls: it is not set, and its default would refuse the running subscribers. Under [output], write \
+         `tls = true` and give them new client files, or write `tls = false` to keep sending passwords and \
+         messages in clear text"
+            .to_owned()
+    })
 }
 
 /// A node creates a directory that is missing.

@@ -68,7 +68,12 @@ impl GatewayFiles {
             ));
         }
         #[cfg(feature = "fix")]
-        quorate_fix_gateway::GatewayConfig::load(dir.join(FILE_NAME)).map_err(Failure::usage)?;
+        quorate_fix_gateway::GatewayConfig::load(dir.join(FILE_NAME))
+            .and_then(|config| {
+                let mut ports = nodes.iter().filter_map(|node| node.systemd.fix_listen);
+                ports.try_for_each(|port| config.check_port(Some(port)))
+            })
+            .map_err(Failure::usage)?;
         let mut files = read_tree(dir)?;
         check_paths(dir, &files, Path::new(FILE_NAME))?;
         files.sort_by_key(|(name, _)| (name == Path::new(FILE_NAME), name.clone()));

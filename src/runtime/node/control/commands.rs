@@ -105,6 +105,7 @@ impl ControlThread {
                     fix_sessions,
                     fix_unreconciled,
                     margins,
+                    identities: self.security.identities.directory(),
                     backup_at_s,
                     snapshots_fail,
                 });

@@ -11,7 +11,7 @@ const PARTY: &str = "[[counterparty]]\ncomp_id = 'THEM'\ncredential = 'venue.cre
 
 fn check(firm: &Firm, text: &str) -> Output {
     let file = firm.group.path().join("checked.toml");
-    fs::write(&file, text).unwrap();
+    super::write_private(&file, text).unwrap();
     ROUTER.command().args(["fix-gateway", "check", "--config"]).arg(file).output().unwrap()
 }
 
@@ -49,7 +49,7 @@ fn check_shows_defaults_warnings_and_mistakes_without_a_cluster() {
     gateway.args(["fix-gateway", "--config"]).arg(firm.group.path().join("fix.toml"));
     assert_contains(&err(&gateway.output().unwrap()), &["THEM", "--listen"]);
 
-    let own = "open = ['08:00-09:00']\nweekly_reset = 'Sat 12:00'\nconnect = 'venue.example:9'\n";
+    let own = "open = ['08:00-09:00']\nweekly_reset = 'Sat 12:00'\nconnect = 'venue.example:9'\nplaintext = true\n";
     let checked = check(&firm, &format!("{HEAD}{defaults}{PARTY}{own}"));
     assert_contains(
         &out(&checked),
@@ -171,4 +171,29 @@ fn conversion_keeps_or_refuses_each_security_setting() {
         &["remove it, add SocketUseSSL=Y"],
     );
     assert_contains(&out(&convert(&format!("{start}SocketUseSSL=Y"))), &["tls = true"]);
+}
+
+#[test]
+fn password_stays_off_the_network_and_away_from_other_users() {
+    let mut firm = Firm::open(1, &[], "");
+    firm.group.stop(0);
+    let dialled =
+        format!("{HEAD}{PARTY}password = 'sesame'\nconnect = ['localhost:9', '192.0.2.1:9']\n");
+    assert_contains(
+        &err(&check(&firm, &dialled)),
+        &["192.0.2.1:9", "`tls = true`", "`plaintext = true`"],
+    );
+    let allowed = format!("{dialled}plaintext = true\n");
+    assert!(check(&firm, &allowed).status.success());
+
+    let file = firm.group.path().join("checked.toml");
+    fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+    assert_contains(&err(&check(&firm, &allowed)), &["has a password", "chmod 600"]);
+
+    for (line, is_served) in [("", false), ("plaintext = true\n", true)] {
+        assert!(check(&firm, &format!("{HEAD}{line}{PARTY}")).status.success());
+        let config = quorate::fix::GatewayConfig::load(&file).unwrap();
+        assert!(config.check_port(Some(([127, 0, 0, 1], 1).into())).is_ok());
+        assert_eq!(config.check_port(Some(([0; 4], 1).into())).is_ok(), is_served);
+    }
 }

@@ -57,7 +57,7 @@ impl Firm {
             self.cluster_timeout_s
         );
         let [new, path] = ["new.toml", "fix.toml"].map(|name| self.group.path().join(name));
-        fs::write(&new, file).and_then(|()| fs::rename(new, path)).unwrap();
+        super::write_private(&new, file).and_then(|()| fs::rename(new, path)).unwrap();
     }
 
     pub(super) fn start_node(&mut self, node: usize) {

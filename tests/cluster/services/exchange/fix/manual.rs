@@ -35,7 +35,7 @@ fn configure(firm: &Firm, heading: &str, port: &Port, without: &[&str]) {
         port.address(),
         lines.join("\n")
     );
-    fs::write(firm.group.path().join("fix.toml"), file).unwrap();
+    super::write_private(firm.group.path().join("fix.toml"), file).unwrap();
 }
 
 fn firm() -> Firm {

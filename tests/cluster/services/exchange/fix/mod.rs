@@ -69,3 +69,12 @@ fn assert_has(message: &str, pattern: &str) {
         assert!(message.split('|').any(matches), "{message} lacks {wanted}");
     }
 }
+
+/// Writes a gateway file, which may have a password.
+fn write_private(path: impl AsRef<std::path::Path>, text: impl AsRef<[u8]>) -> std::io::Result<()> {
+    use std::io::Write;
+    use std::os::unix::fs::OpenOptionsExt;
+
+    let mut options = std::fs::File::options();
+    options.write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(text.as_ref())
+}

@@ -19,7 +19,7 @@ const CAROL: &str =
 /// Renames a new gateway file into place.
 fn replace(venue: &Venue, text: &str) {
     let (draft, file) = (venue.group.path().join("fix.new"), venue.group.path().join("fix.toml"));
-    fs::write(&draft, text).unwrap();
+    super::write_private(&draft, text).unwrap();
     fs::rename(draft, file).unwrap();
 }
 
@@ -56,7 +56,7 @@ fn counterparties_are_added_changed_and_removed_while_others_stay_connected() {
 
     // This is what a writer leaves that stops after the first counterparty.
     let only_bob = &original[..original.rfind("[[counterparty]]").unwrap()];
-    fs::write(venue.group.path().join("fix.toml"), only_bob).unwrap();
+    super::write_private(venue.group.path().join("fix.toml"), only_bob).unwrap();
     venue.wait_for_event("Q-1561", "the end of the file is gone");
     alice.send("1", "112=x");
     alice.expect(&["35=0|34=3|112=x"]);

@@ -63,7 +63,7 @@ impl Venue {
             count => format!("{count}-fix.toml"),
         };
         let (file, mut gateway) = (self.group.path().join(name), EXCHANGE.command());
-        fs::write(&file, config).unwrap();
+        super::write_private(&file, config).unwrap();
         gateway.args(["fix-gateway", "--metrics", "127.0.0.1:0", "--config"]).arg(file);
         gateway.args(["--listen", address]);
         gateway.env("EXCHANGE_PARENT", std::process::id().to_string());
