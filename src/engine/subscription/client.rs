@@ -249,9 +249,7 @@ impl Follower {
         if self.phase == Phase::Streaming && now >= self.heartbeat_at {
             self.heartbeat_at = now.plus(HEARTBEAT_NS / 2);
             if self.output.is_empty() {
-                self.report_commit();
-                let read = format!("{READ_NOTICE}{}", self.next_number());
-                Packet::Debug(read.as_bytes()).append(&mut self.output);
+                self.report_progress();
                 Packet::ClientHeartbeat.append(&mut self.output);
             }
         }
@@ -263,8 +261,18 @@ impl Follower {
         self.uncommitted = Some(number.saturating_add(1));
     }
 
+    /// Queues the notices of what was read and committed. A subscriber also sends them when it ends, because a socket
+    /// that is closed with an unread heartbeat is reset, and the node takes that for a crash.
+    pub fn report_progress(&mut self) {
+        self.report_commit();
+        if self.phase == Phase::Streaming {
+            let read = format!("{READ_NOTICE}{}", self.next_number());
+            Packet::Debug(read.as_bytes()).append(&mut self.output);
+        }
+    }
+
     /// Queues the notice of what the program has committed, if it reports that.
-    pub fn report_commit(&mut self) {
+    fn report_commit(&mut self) {
         if let Some(next) = self.uncommitted {
             Packet::Debug(format!("{COMMITTED_NOTICE}{next}").as_bytes()).append(&mut self.output);
         }

@@ -317,7 +317,7 @@ impl Drop for Subscriber {
         let mut feed = self.feed.lock();
         (feed.is_active, feed.waker) = (false, None);
         if feed.connection.follower.node().is_some() {
-            feed.connection.follower.report_commit();
+            feed.connection.follower.report_progress();
             // If this fails, the node only sees a smaller margin. The time 0 adds no heartbeat.
             let _ = feed.connection.send(Nanos(0));
         }
