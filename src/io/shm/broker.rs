@@ -14,6 +14,7 @@ use socket2::Socket;
 
 use super::handshake::{self, Offer};
 use super::rings::Rings;
+use crate::net::labelled::real;
 use quorate_base::link::Wake;
 
 /// Clients that use shared memory with one node. It is the width of the core's bitmaps.
@@ -102,6 +103,7 @@ enum Slot {
     Connected {
         connection: Socket,
         client: SocketAddr,
+        offer: Offer,
         deadline: Instant,
     },
     /// The core has the rings.
@@ -159,12 +161,14 @@ impl Worker {
 
     fn connect(&mut self, client: SocketAddr, offer: &Offer) -> io::Result<()> {
         let free = self.slots.iter().position(|slot| matches!(slot, Slot::Free));
-        let Some(slot) = free.filter(|_| handshake::is_local(client.ip())) else { return Ok(()) };
+        let Some(slot) = free.filter(|_| handshake::is_local(real(client).ip())) else {
+            return Ok(());
+        };
         let connection = offer.connect()?;
         let source = &mut SourceFd(&connection.as_raw_fd());
         self.poll.registry().register(source, Token(slot), Interest::READABLE)?;
         let deadline = Instant::now() + HANDSHAKE_MAX;
-        self.slots[slot] = Slot::Connected { connection, client, deadline };
+        self.slots[slot] = Slot::Connected { connection, client, offer: *offer, deadline };
         Ok(())
     }
 
@@ -176,15 +180,17 @@ impl Worker {
 
     fn advance(&self, slot: usize, state: Slot) -> Slot {
         match state {
-            Slot::Connected { connection, client, deadline } => {
-                match handshake::receive_file(&connection).and_then(|file| Rings::adopt(&file)) {
+            Slot::Connected { connection, client, offer, deadline } => {
+                match handshake::receive_file(&connection, &offer)
+                    .and_then(|file| Rings::adopt(&file))
+                {
                     Ok(rings) => {
                         self.notify(Notice::Attached(slot, client, rings));
                         // The same event may also stand for the end of the connection.
                         self.advance(slot, Slot::Attached(connection))
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        Slot::Connected { connection, client, deadline }
+                        Slot::Connected { connection, client, offer, deadline }
                     }
                     Err(_) => Slot::Free,
                 }

@@ -83,7 +83,13 @@ impl ClientSide {
         self.udp_only.load(Relaxed)
     }
 
-    pub(crate) fn route(&mut self, to: SocketAddr, header: &DatagramHeader) -> Route<'_> {
+    /// `has_own_key`: the client has only its credential's key.
+    pub(crate) fn route(
+        &mut self,
+        to: SocketAddr,
+        header: &DatagramHeader,
+        has_own_key: bool,
+    ) -> Route<'_> {
         if header.flags & FLAG_LANE == 0 || self.is_udp_only() {
             // A hello: the channel is over, perhaps because the rings failed.
             (self.state, self.node) = (State::Udp, None);
@@ -97,7 +103,7 @@ impl ClientSide {
             return Route::Udp;
         }
         if matches!(self.state, State::Udp) {
-            return self.offer().map_or(Route::Udp, Route::Offer);
+            return self.offer(has_own_key).map_or(Route::Udp, Route::Offer);
         }
         match &mut self.state {
             State::Attached { rings, .. } if rings.has_peer() => Route::Rings(rings),
@@ -105,7 +111,7 @@ impl ClientSide {
         }
     }
 
-    fn offer(&mut self) -> Option<Offer> {
+    fn offer(&mut self, is_mutual: bool) -> Option<Offer> {
         let now = SystemClock.now();
         let wait_ns = RETRY_NS << self.failed_offers.min(RETRY_DOUBLINGS_MAX);
         if self.offered_at.is_some_and(|at| now.since(at) < wait_ns) {
@@ -113,7 +119,7 @@ impl ClientSide {
         }
         self.offered_at = Some(now);
         self.failed_offers = self.failed_offers.saturating_add(1);
-        let offer = Offer::new(self.port);
+        let offer = Offer::new(self.port, is_mutual);
         let listener = offer.listen().ok()?;
         self.state = State::Offered { offer, listener, callers: Vec::new() };
         Some(offer)
@@ -163,7 +169,7 @@ impl ClientSide {
         match &mut self.state {
             State::Offered { offer, listener, callers } => {
                 if let Some(connection) = accept_node(offer, listener, callers) {
-                    self.state = attach(connection).unwrap_or(State::Udp);
+                    self.state = attach(connection, offer).unwrap_or(State::Udp);
                 } else if self.offered_at.is_none_or(|at| now.since(at) > OFFER_NS) {
                     self.state = State::Udp;
                 }
@@ -220,8 +226,8 @@ fn accept_node(offer: &Offer, listener: &Socket, callers: &mut Vec<Socket>) -> O
     None
 }
 
-fn attach(connection: Socket) -> io::Result<State> {
+fn attach(connection: Socket, offer: &Offer) -> io::Result<State> {
     let (rings, file) = Rings::create()?;
-    handshake::send_file(&connection, &file)?;
+    handshake::send_file(&connection, offer, &file)?;
     Ok(State::Attached { rings, connection })
 }

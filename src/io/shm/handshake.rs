@@ -8,6 +8,9 @@
 //!   |--- Unix socket: the memory file -------------->|
 //! ```
 //!
+//! The rings of a client that has only its credential's key carry no MAC. Its handshake is therefore *mutual*: the node presents
+//! half of the secret, and the client the other half, which an impostor who has taken the socket's name lacks.
+//!
 //! The connection then stays open and silent, so that each side learns when the other has died. There is no well-known name
 //! for an impostor to take, and abstract names are private to a network namespace.
 
@@ -26,11 +29,13 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use crate::net::labelled::label_of;
 use crate::random::random_u64;
 use quorate_transport::stream::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Identifies an offer, and the version of the handshake and of the rings.
 const MAGIC: [u8; 6] = *b"Qring1";
+const MUTUAL_MAGIC: [u8; 6] = *b"Qring2";
 /// Connections to a client's socket that are examined at a time.
 pub(super) const CALLERS_MAX: usize = 8;
 
@@ -52,9 +57,14 @@ impl core::fmt::Debug for Offer {
 }
 
 impl Offer {
-    pub(super) fn new(port: u16) -> Self {
+    pub(super) fn new(port: u16, is_mutual: bool) -> Self {
         let [name, secret @ ..] = [(); 3].map(|()| U64::new(random_u64()));
-        Self { magic: MAGIC, port: port.into(), name, secret }
+        Self {
+            magic: if is_mutual { MUTUAL_MAGIC } else { MAGIC },
+            port: port.into(),
+            name,
+            secret,
+        }
     }
 
     /// Reads the offer in a datagram without its MAC, if it has one.
@@ -63,12 +73,26 @@ impl Offer {
         let offer = Self::read_from_bytes(body.get(size_of::<ChannelHeader>()..)?).ok()?;
         let is_heartbeat =
             (header.kind, header.flags) == (DatagramKind::Heartbeat as u8, FLAG_LANE);
-        (is_heartbeat && offer.magic == MAGIC).then_some(offer)
+        (is_heartbeat && [MAGIC, MUTUAL_MAGIC].contains(&offer.magic)).then_some(offer)
     }
 
-    /// Whether it came straight from the client.
+    /// Whether it came straight from the client, and has the handshake that its key needs.
     pub(super) fn is_from(&self, source: SocketAddr) -> bool {
-        self.port.get() == source.port()
+        self.port.get() == source.port() && self.is_mutual() == label_of(source).is_some()
+    }
+
+    fn is_mutual(&self) -> bool {
+        self.magic == MUTUAL_MAGIC
+    }
+
+    /// What the node presents.
+    fn node_secret(&self) -> [U64; 2] {
+        if self.is_mutual() { [self.secret[0], U64::ZERO] } else { self.secret }
+    }
+
+    /// What the client sends with its file.
+    fn client_secret(&self) -> &[u8] {
+        if self.is_mutual() { self.secret[1].as_bytes() } else { &[0] }
     }
 
     fn socket(&self) -> io::Result<(Socket, SockAddr)> {
@@ -88,7 +112,7 @@ impl Offer {
     pub(super) fn connect(&self) -> io::Result<Socket> {
         let (socket, address) = self.socket()?;
         socket.connect(&address)?;
-        socket.send_with_flags(self.secret.as_bytes(), libc::MSG_NOSIGNAL)?;
+        socket.send_with_flags(self.node_secret().as_bytes(), libc::MSG_NOSIGNAL)?;
         Ok(socket)
     }
 
@@ -97,7 +121,7 @@ impl Offer {
         let mut secret = [U64::ZERO; 2];
         match caller.read(secret.as_mut_bytes()) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
-            result => Some(result.is_ok() && secret == self.secret),
+            result => Some(result.is_ok() && secret == self.node_secret()),
         }
     }
 
@@ -118,20 +142,24 @@ pub(super) fn has_ended(connection: &Socket) -> bool {
     !result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }
 
-pub(super) fn send_file(connection: &Socket, file: &File) -> io::Result<()> {
+pub(super) fn send_file(connection: &Socket, offer: &Offer, file: &File) -> io::Result<()> {
     let descriptors = [file.as_fd()];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&descriptors));
-    sendmsg(connection, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
+    sendmsg(connection, &[IoSlice::new(offer.client_secret())], &mut control, SendFlags::NOSIGNAL)?;
     Ok(())
 }
 
-pub(super) fn receive_file(connection: &Socket) -> io::Result<File> {
+pub(super) fn receive_file(connection: &Socket, offer: &Offer) -> io::Result<File> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
-    recvmsg(connection, &mut [IoSliceMut::new(&mut [0])], &mut control, flags)?;
+    let mut secret = U64::ZERO;
+    recvmsg(connection, &mut [IoSliceMut::new(secret.as_mut_bytes())], &mut control, flags)?;
+    if offer.is_mutual() && secret != offer.secret[1] {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
     // Any further descriptor is closed with `control`.
     let descriptor = control.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),

@@ -150,7 +150,7 @@ impl NodeSide {
             if client.rings.has_input() {
                 client.idle_polls = 0;
                 client.rings.wake();
-                // A client with only its credential's key has proved that with its offer, and adds no MAC.
+                // A client with only its credential's key has proved that in the handshake, and adds no MAC.
                 let filled = if label_of(client.address).is_some() {
                     self.inbox.fill(
                         &mut client.rings,

@@ -119,7 +119,7 @@ struct Manual {
 impl Manual {
     fn new() -> Self {
         let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
-        let offer = Offer::new(udp.local_addr().unwrap().port());
+        let offer = Offer::new(udp.local_addr().unwrap().port(), false);
         Self { udp, offer, listener: offer.listen().unwrap() }
     }
 
@@ -138,7 +138,7 @@ impl Manual {
         });
         let ((connection, _), (rings, file)) = (connection.unwrap(), Rings::create().unwrap());
         assert_eq!(self.offer.is_answered_by(&connection), Some(true));
-        handshake::send_file(&connection, &file).unwrap();
+        handshake::send_file(&connection, &self.offer, &file).unwrap();
         until("the node has the rings", || node.poll() == 0 && rings.has_peer());
         (rings, connection)
     }
@@ -340,8 +340,10 @@ fn callers_without_the_secret_get_no_file_and_do_not_keep_the_node_out() {
     assert!(offer.listen().is_err(), "the client took the name before it sent it");
     let impostors = [(); 3].map(|()| offer.with_wrong_secret().connect().unwrap());
     let real = offer.connect().unwrap();
-    until("the file arrives", || client.poll() == 0 && handshake::receive_file(&real).is_ok());
-    assert!(impostors.iter().all(|impostor| handshake::receive_file(impostor).is_err()));
+    until("the file arrives", || {
+        client.poll() == 0 && handshake::receive_file(&real, &offer).is_ok()
+    });
+    assert!(impostors.iter().all(|impostor| handshake::receive_file(impostor, &offer).is_err()));
 }
 
 #[test]
@@ -358,4 +360,18 @@ fn a_program_that_sleeps_on_the_descriptors_by_itself_gets_udp() {
     send(&mut client, &node, b"by UDP");
     until("the rings are released", || node.poll() == 0 && node.shared_memory().peers == 0);
     assert_stays_on_udp(&mut node, &mut client);
+}
+
+#[test]
+fn mutual_handshake_refuses_the_file_of_whoever_has_taken_the_name() {
+    let offer = Offer::new(1, true);
+    let listener = offer.listen().unwrap();
+    for (sender, is_taken) in [(offer.with_wrong_secret(), false), (offer, true)] {
+        let node = offer.connect().unwrap();
+        let (connection, _) = listener.accept().unwrap();
+        assert_eq!(offer.is_answered_by(&connection), Some(true));
+        handshake::send_file(&connection, &sender, &Rings::create().unwrap().1).unwrap();
+        assert_eq!(handshake::receive_file(&node, &offer).is_ok(), is_taken);
+    }
+    assert!(!offer.is_from("127.0.0.1:1".parse().unwrap()), "it came under the shared key");
 }

@@ -179,10 +179,11 @@ impl UdpNetwork {
         unsent: &mut Unsent<'_>,
     ) -> bool {
         let Self { shared_memory, sockets, guard, .. } = self;
+        let has_own_key = sockets.protection.credential_of(to).is_some();
         let route = match shared_memory {
             // The probe is about the UDP path, which takes over when a ring is full.
             _ if header.flags & FLAG_MTU_PROBE != 0 => Route::Udp,
-            SharedMemory::Client(client) => client.route(to, header),
+            SharedMemory::Client(client) => client.route(to, header, has_own_key),
             SharedMemory::Node(node) if header.flags & FLAG_LANE != 0 => {
                 node.rings_to(to).map_or(Route::Udp, Route::Rings)
             }
@@ -203,8 +204,8 @@ impl UdpNetwork {
             }
             Route::Rings(rings) => {
                 let counters = &mut sockets.counters;
-                // The offer has proved the credential, and such a client has no shared key for a MAC.
-                let is_sent = if sockets.protection.credential_of(to).is_some() {
+                // The handshake has proved the credential, and such a client has no shared key for a MAC.
+                let is_sent = if has_own_key {
                     rings.send(&mut Authenticator::default(), header, unsent, counters)
                 } else {
                     rings.send(guard, header, unsent, counters)
