@@ -262,6 +262,9 @@ impl Commands {
         if state == Some(ClientState::NoSpace) {
             return Err(Refusal::NoSpace.into());
         }
+        if turn.uplink.is_refused() {
+            return Err(super::reach::OWN_CREDENTIAL_REFUSED.into());
+        }
         let is_refused = turn.uplink.host.gateway.obstacle(key).is_some();
         if turn.uplink.is_open() && !is_refused {
             return Err(format!("the leader is busy, and has not answered for {timeout:?}").into());

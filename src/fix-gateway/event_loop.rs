@@ -163,6 +163,7 @@ impl EventLoop {
         if self.uplink.is_open() {
             self.shared.reach.note_leader(now);
         }
+        self.shared.reach.note_refusal(self.uplink.is_refused());
         for (index, _) in self.connections.iter().enumerate().filter(|(_, it)| it.is_some()) {
             self.runnable.add(Token(index));
         }

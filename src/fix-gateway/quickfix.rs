@@ -245,6 +245,10 @@ impl Session {
         let files = ["SocketCertificateFile", "SocketPrivateKeyFile"].map(|key| self.take(key));
         let has_own = files.iter().any(Option::is_some);
         if !is_asked && !has_own {
+            notes.insert(
+                "a session without TLS needs `plaintext = true`, unless its address is on loopback"
+                    .to_owned(),
+            );
             return Ok(());
         }
         if has_own || dialled.is_none() {

@@ -19,10 +19,14 @@ use quorate_subscription::history::Start;
 /// One counterparty's bad credential must not close the port for the others.
 const FAILED_PROBES_MIN: usize = 2;
 
+pub(super) const OWN_CREDENTIAL_REFUSED: &str = "the leader does not accept the gateway's own credential, which is \
+     credential_file in its client file: it was revoked or replaced";
+
 #[derive(Default)]
 pub(super) struct Reach {
     is_doubted: AtomicBool,
     is_cut_off: AtomicBool,
+    is_refused: AtomicBool,
     /// When the event loop last had a channel to a leader, or 0.
     led_at_ns: AtomicU64,
 }
@@ -41,10 +45,16 @@ impl Reach {
         self.led_at_ns.store(now.0, Relaxed);
     }
 
+    pub(super) fn note_refusal(&self, is_refused: bool) {
+        self.is_refused.store(is_refused, Relaxed);
+    }
+
     /// Returns why a load balancer should avoid this gateway. An election within `timeout` is no reason.
     pub(super) fn problem(&self, timeout: Duration) -> Option<String> {
         let led_at = Nanos(self.led_at_ns.load(Relaxed));
-        if self.is_cut_off() {
+        if self.is_refused.load(Relaxed) {
+            Some(OWN_CREDENTIAL_REFUSED.to_owned())
+        } else if self.is_cut_off() {
             Some("the port is closed until the cluster answers".to_owned())
         } else if led_at.0 == 0 {
             Some("no leader has answered yet".to_owned())

@@ -13,7 +13,9 @@ use super::shared::Shared;
 use super::{Result, TICK, TICK_NS};
 use quorate_admin::telemetry::event_sink::EventCode;
 use quorate_base::types::Nanos;
-use quorate_client::{ClientState, SessionEvent, SessionKey, SessionOptions, SessionTicket};
+use quorate_client::{
+    ClientState, Obstacle, SessionEvent, SessionKey, SessionOptions, SessionTicket,
+};
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::client::gateway::{UdpGateway, channel_settings};
 use quorate_sdk::client::session::ConnectError;
@@ -64,6 +66,11 @@ impl Uplink {
 
     pub(super) fn is_open(&self) -> bool {
         self.host.gateway.channel_state() == ClientState::Open
+    }
+
+    /// Whether the leader refuses the credential with which a gateway without the shared key reaches it.
+    pub(super) fn is_refused(&self) -> bool {
+        self.host.gateway.channel.obstacle() == Some(Obstacle::BadCredential)
     }
 
     /// Ends the channel's own session, if the leader is there to take that.

@@ -112,8 +112,8 @@ impl fmt::Display for Obstacle {
         match *self {
             Self::WrongKey => f.write_str(
                 "the nodes are running but do not accept this client's key: it was removed, or is \
-                 another cluster's. Replace keys.file or key_file with `quorate key clients`, or write all \
-                 of the client's files again with `quorate config client --dir`",
+                 another cluster's. Replace keys.file or key_file with `quorate key clients`. A client \
+                 without such a file needs a new credential, from `quorate identity issue --replace`",
             ),
             Self::BadCredential => f.write_str(
                 "the leader does not accept this credential: it was revoked, replaced or altered, \

@@ -161,7 +161,8 @@ impl Request {
                 if !signed {
                     return Err(Refusal::WrongKey);
                 }
-                let agrees = self.encrypts == u8::from(encrypts(keys));
+                let agrees =
+                    keys.chosen_encryption().is_none_or(|is_on| self.encrypts == u8::from(is_on));
                 if agrees { Ok(()) } else { Err(Refusal::OtherEncryption) }
             }
         }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use super::file::ClientConfig;
 use super::session::{
-    ConnectError, ConnectOptions, UdpClient, check_credential, diagnose, follow_names,
+    ConnectError, ConnectOptions, UdpClient, check_credential, diagnose, follow_names, use_own_key,
 };
 use crate::environment::LiveNetwork;
 use crate::idle::{Deadlines, Idler};
@@ -118,6 +118,14 @@ impl<N: LiveNetwork> UdpGateway<N> {
     ) -> Result<SessionKey, ConnectError> {
         let prover = credential.prover(self.group).map_err(ConnectError::Credential)?;
         self.gateway.open_with(options, Some(prover)).map_err(ConnectError::Settings)
+    }
+
+    /// Makes a channel that has no shared key continue with this credential.
+    pub(super) fn renew(&mut self, credential: &Credential) -> Result<(), ConnectError> {
+        let prover = credential.prover(self.group).map_err(ConnectError::Credential)?;
+        use_own_key(self.gateway.channel.network_mut(), self.group, credential)?;
+        self.gateway.channel.set_prover(prover);
+        Ok(())
     }
 
     /// Polls once without waiting. Returns the amount of work done; 0 means idle.

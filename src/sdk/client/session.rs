@@ -321,6 +321,11 @@ impl<N: LiveNetwork> UdpClient<N> {
         }
         let prover = credential.prover(self.group).map_err(ConnectError::Credential)?;
         if !self.has_shared_key {
+            if credential.keyring().is_none() {
+                let why = "the credential has no datagram key, so the client file needs key_file. Once the \
+                           upgrade is finalized, `quorate identity issue --replace` writes one that has";
+                return Err(ConnectError::Credential(CredentialError(why.to_owned())));
+            }
             use_own_key(self.client.network_mut(), self.group, credential)?;
         }
         self.client.set_prover(prover);

@@ -73,9 +73,9 @@ impl Args {
 pub fn run(args: Args, program: &dyn Program) -> Outcome {
     let connection = args.client.load()?;
     if connection.has_credential() {
-        if args.node.is_some() || args.at_least > 0 {
+        if args.node.is_some() || args.at_least > 0 || args.stale {
             return Err(Failure::usage(
-                "--node and --at-least cannot be used with the client file's credential_file",
+                "--node, --at-least and --stale cannot be used with a credential, because the leader then answers",
             ));
         }
         let queries = send::Args::queries(args.client, args.input, args.json);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::SystemTime;
 use std::{fmt, io};
 
 use super::carrier::{Carrier, End, Event, LineId};
@@ -19,6 +20,8 @@ use quorate_client::{
     SessionTicket, Takeover,
 };
 use quorate_io::net::udp::UdpNetwork;
+
+const RENEW_NS: u64 = 200 * Nanos::MILLISECOND;
 
 /// Creates [`Client`]s that share one socket and one thread.
 ///
@@ -40,6 +43,8 @@ impl SharedGateway {
         let carrier = Multiplexed {
             config: channel,
             host: None,
+            key_written: None,
+            renew_at: Nanos(0),
             keys: BTreeMap::new(),
             lines: BTreeMap::new(),
         };
@@ -90,11 +95,35 @@ impl fmt::Debug for SharedGateway {
 struct Multiplexed {
     config: ClientConfig,
     host: Option<UdpGateway>,
+    /// When the file with the channel's key was written.
+    key_written: Option<SystemTime>,
+    /// When that file may next be looked at.
+    renew_at: Nanos,
     keys: BTreeMap<LineId, SessionKey>,
     lines: BTreeMap<SessionKey, LineId>,
 }
 
 impl Multiplexed {
+    /// Takes up a renewed credential while a channel without the shared key has no leader. Its sessions continue.
+    fn follow_credential(&mut self) {
+        let is_due = |host: &&mut UdpGateway| {
+            host.gateway.channel_state() != ClientState::Open && host.now() >= self.renew_at
+        };
+        let Some(host) =
+            self.host.as_mut().filter(|_| !self.config.has_shared_key()).filter(is_due)
+        else {
+            return;
+        };
+        self.renew_at = host.now().plus(RENEW_NS);
+        let written = self.config.key_edition().and_then(|(_, written)| written);
+        if written != self.key_written
+            && let Ok(Some(credential)) = self.config.credential()
+            && host.renew(&credential).is_ok()
+        {
+            self.key_written = written;
+        }
+    }
+
     fn session(&mut self, line: LineId) -> Result<(&mut UdpGateway, SessionKey), Refusal> {
         self.host.as_mut().zip(self.keys.get(&line).copied()).ok_or(Refusal::Closed)
     }
@@ -107,7 +136,10 @@ impl Carrier for Multiplexed {
         }
         let host = match &mut self.host {
             Some(host) => host,
-            absent => absent.insert(self.config.attended_client()?.into_gateway()),
+            absent => {
+                self.key_written = self.config.key_edition().and_then(|(_, written)| written);
+                absent.insert(self.config.attended_client()?.into_gateway())
+            }
         };
         let mut options = SessionOptions::named(&config.name);
         options.timeout_ns = nanoseconds(config.session_timeout);
@@ -189,6 +221,7 @@ impl Carrier for Multiplexed {
     }
 
     fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize {
+        self.follow_credential();
         let Some(host) = &mut self.host else { return 0 };
         host.poll(|key, event| {
             let Some(&line) = self.lines.get(&key) else { return };

@@ -213,7 +213,7 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
     warn(identity_exposure);
     let flag = if authority.is_some() { " --authority FILE" } else { "" };
     print_line(format_args!(
-        "give these files to the clients, and then run `quorate rotate finish{flag}`"
+        "give each client the new version of those files that it has, and then run `quorate rotate finish{flag}`"
     ));
     Ok(())
 }

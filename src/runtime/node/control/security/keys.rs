@@ -177,6 +177,24 @@ impl KeyHandler {
         !self.is_custom && Capability::ShortEnvelope.is_enabled_at(self.level)
     }
 
+    /// Writes the default into the key file, so that the tools and the client files that come from it encrypt from their
+    /// first datagram on. A file that cannot be written is left alone, because the node encrypts all the same.
+    fn record_default(&mut self) -> Option<()> {
+        let path = behind_links(self.file.as_deref()?);
+        let _lock = lock_directory(&path).ok()?;
+        let mut stored = read_keys(&path, &KeyKind::ALL).ok()?;
+        if stored.chosen_encryption().is_none() {
+            self.check_writable().ok()?;
+            stored.choose_encryption(true);
+            write_keys(&path, &stored).ok()?;
+        }
+        // Other changes of the file wait for the operator's reload.
+        let mut keys = self.guard.keys()?.clone();
+        keys.choose_encryption(stored.chosen_encryption()?);
+        self.guard.set_keys(keys);
+        Some(())
+    }
+
     /// Follows a change of the key file or of the feature level.
     fn configure(&mut self) {
         let chosen = self.guard.keys().map_or(Some(false), Keyring::chosen_encryption);
@@ -230,6 +248,9 @@ impl KeyHandler {
     /// encryption mode.
     pub(crate) fn advance(&mut self, now: Nanos, level: u64, events: &mut EventSink) {
         if core::mem::replace(&mut self.level, level) != level {
+            if self.encrypts_by_default() && Capability::ShortEnvelope.is_enabled_at(level) {
+                self.record_default();
+            }
             self.configure();
         }
         if self.reload_requested.swap(false, Ordering::AcqRel) {
@@ -244,8 +265,7 @@ impl KeyHandler {
                     "encrypting between nodes; clients follow once every running member encrypts"
                 }
                 Encryption::BetweenNodes => {
-                    "encrypting between nodes only: another member's key file turns encryption on, \
-                     and this node's does not"
+                    "encrypting between nodes only: another member has turned encryption on, and this node has not"
                 }
                 Encryption::Required => "encryption is on: unencrypted datagrams are refused",
             };
