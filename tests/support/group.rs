@@ -172,6 +172,14 @@ impl Group {
         })
     }
 
+    /// As [`Group::found`], for a test that reads or forges datagrams.
+    pub(crate) fn found_unencrypted(nodes: u16, service: &str, set: &[&str]) -> Self {
+        Self::found_with(nodes, service, set, |init, _| {
+            init.args(["--nodes", &nodes.to_string(), "--encrypt=off"]);
+            Vec::new()
+        })
+    }
+
     /// As [`Group::found`]; `tell` says to `quorate init` which nodes there are, and in which namespaces they run.
     pub(crate) fn found_with(
         nodes: u16,

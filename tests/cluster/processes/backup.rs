@@ -342,8 +342,10 @@ fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
     let certificate = format!("keys.certificate={}", certificate.display());
     new.start_node_with(2, &[&old_identity, &certificate]);
     new.wait_until("it is refused", |statuses| {
-        statuses[0]["control_dropped"]["group"].as_u64() > Some(0)
-            && statuses[1]["control_dropped"]["group"].as_u64() > Some(0)
+        // The cluster's id is part of the key.
+        statuses[..2]
+            .iter()
+            .all(|status| status["keys"]["refused"]["control"]["wrong_tag"].as_u64() > Some(0))
     });
     assert_eq!(new.status(2).unwrap()["role"], "none");
     new.kill(2);

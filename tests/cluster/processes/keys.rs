@@ -53,7 +53,7 @@ fn wait_refused(group: &mut Group, node: usize, reason: &str, least: u64) {
 fn assert_secret(group: &Group) {
     let path = group.nodes[0].settings.keys.file.clone().unwrap();
     let text = fs::read_to_string(path).unwrap();
-    let secrets: Vec<_> = text.lines().filter_map(|line| line.rsplit(' ').next()).collect();
+    let secrets: Vec<_> = text.split_whitespace().filter(|word| word.len() == 64).collect();
     assert_eq!(secrets.len(), 3, "group, client and identity");
     let shown =
         out(&quorate().args(["config", "show"]).arg(&group.nodes[0].file).output().unwrap());
@@ -84,7 +84,7 @@ fn a_node_with_a_wrong_key_is_refused_by_name_and_joins_with_the_right_one() {
 
 #[test]
 fn a_node_without_keys_and_one_of_another_group_are_refused_by_name() {
-    let mut group = start(3);
+    let mut group = Group::found_unencrypted(3, "echo", &[SMALL, CALM].concat()).start_all();
     group.kill(2);
     let text = fs::read_to_string(&group.nodes[2].file).unwrap();
     let keyed = text.clone();
@@ -115,7 +115,8 @@ fn a_node_without_keys_and_one_of_another_group_are_refused_by_name() {
 
 /// A group whose cores speak to each other alone.
 fn start_unicast() -> Group {
-    Group::start(3, "echo", &[SMALL, CALM, &["transport.kind=unicast"]].concat())
+    Group::found_unencrypted(3, "echo", &[SMALL, CALM, &["transport.kind=unicast"]].concat())
+        .start_all()
 }
 
 /// Ends the last node, and listens in its place, on its data and its control port, to what node 0 says.

@@ -240,7 +240,7 @@ fn everything_that_a_live_group_says_is_dissected_and_its_entries_are_those_of_t
     }
     let folder = Folder::new();
     let set = [SMALL, &["transport.kind=unicast", "faults.loss=0.05"]].concat();
-    let group = Group::found(3, "echo", &set);
+    let group = Group::found_unencrypted(3, "echo", &set);
     let file = folder.0.join("live.pcap");
     let Some(capture) = Capture::start(&group, &file) else { return };
     let mut group = group.start_all();

@@ -39,7 +39,7 @@ fn everything_rotates_from_one_host_through_crashes() {
         .follow(KEYS, "Rotate everything")
         .replace(FINISH, &finish)
         .replace(START, &start)
-        .shell("progress; cmp group.key own.key; [ $(wc -l < group.key) = 3 ]")
+        .shell("progress; cmp group.key own.key; [ $(wc -l < group.key) = 4 ]")
         .shell("[ -L own.key ]; [ -L node-1.pem ]")
         .shell("absent old.key group.key; absent old.pem node-?.pem")
         .shell("absent group.key node-?/events.jsonl <(quorate status --json) <(quorate rotate status --json)")

@@ -193,6 +193,7 @@ fn key_file_without_a_choice_means_encryption() {
     let mut group = group.start_all();
     for _ in 0..2 {
         wait_for_modes(&mut group, &["on"; 2]);
+        assert!(out(&key(&group, 0, &["clients"])).contains("encryption aes-256-gcm"));
         assert!(ask(&group, 0, "send").contains(SECRET));
         let report = out(&group.run(0, "doctor", &[]));
         let data = group.nodes[1].settings.own().data;

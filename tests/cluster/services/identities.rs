@@ -382,7 +382,7 @@ fn relay(socket: &UdpSocket, node: SocketAddr, options: &ConnectOptions, done: &
 
 #[test]
 fn shared_key_cannot_alter_an_authenticated_session_directly_or_through_a_follower() {
-    let mut group = Group::start(3, "echo", &[]);
+    let mut group = Group::found_unencrypted(3, "echo", &[]).start_all();
     let leader = leader(&mut group);
     ok(&issue(&group, leader, &["alice"]));
     let long = b"genuine".repeat(3000);

@@ -413,7 +413,7 @@ fn backups_in_a_series_replace_only_their_own_oldest() {
 
 #[test]
 fn backup_of_an_emptied_node_displaces_no_longer_one() {
-    let mut group = Group::start(1, "echo", &[]);
+    let mut group = Group::start(1, "echo", &["node.bootstrap=true"]);
     let parent = group.path().join("backups");
     for commands in [20, 1] {
         let mut caller = group.client("backup");

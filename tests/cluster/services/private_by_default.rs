@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use quorate::Engine;
 use quorate::client::raw::UdpClient;
-use quorate::client::{ClientConfig, ReadConsistency, SessionEvent, SessionOptions};
+use quorate::client::{ClientConfig, ReadConsistency, SessionEvent, SessionOptions, SharedGateway};
 use quorate::service::Echo;
+use quorate::{Client, Engine};
 
 use crate::group::polling::every_ms;
 use crate::group::{Folder, Group, PATIENCE, STEADY, err, out, quorate};
@@ -119,6 +119,22 @@ fn gateway_without_the_shared_key_carries_no_anonymous_session() {
         has_reply
     });
     assert!(opened.contains(&named) && !opened.contains(&anonymous), "{opened:?}");
+}
+
+#[test]
+fn shared_gateway_follows_the_renewal_of_its_own_credential() {
+    let group = Group::start(1, "echo", STEADY);
+    let mut bob = load(&files_of(&group, "bob", &[]));
+    bob.timeout = PATIENCE;
+    let own = files_of(&group, "gateway", &[]);
+    let gateway = SharedGateway::new(&load(&own)).unwrap();
+    let client: Client = gateway.connect(bob).wait().unwrap();
+    assert_eq!(client.execute(b"before").wait().unwrap(), b"before");
+    let dir = own.parent().unwrap().to_str().unwrap();
+    assert!(
+        group.run(0, "identity", &["issue", "gateway", "--replace", "--dir", dir]).status.success()
+    );
+    assert_eq!(client.execute(b"after").wait().unwrap(), b"after");
 }
 
 #[test]

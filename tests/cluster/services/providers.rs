@@ -33,6 +33,13 @@ fn open<E: Environment>(group: &Group, node: usize, environment: E) -> Engine<E>
     builder.environment(environment).open(Ledger::default()).unwrap()
 }
 
+/// A cluster for a transport that cannot encrypt.
+fn found_unencrypted(nodes: u16) -> Group {
+    let group = LEDGER.found(nodes, &[SMALL, STEADY].concat());
+    assert!(group.run(0, "key encryption", &["off"]).status.success());
+    group
+}
+
 fn leader<E: Environment>(engines: &[Engine<E>]) -> usize {
     eventually("a leader", || {
         engines.iter().position(|it| it.status().quorum).ok_or_else(String::new)
@@ -65,7 +72,7 @@ fn plain_udp_socket_conforms() {
 
 #[test]
 fn custom_socket_replicates_a_typed_service_and_checks_keys() {
-    let group = LEDGER.found(3, &[SMALL, STEADY].concat());
+    let group = found_unencrypted(3);
     let mut engines: Vec<_> =
         (0..3).map(|node| open(&group, node, (Datagrams::new(Plain::open), Host))).collect();
     let first = leader(&engines);
@@ -115,7 +122,7 @@ fn storage_that_keeps_plain_files_is_read_with_a_warning_while_it_runs() {
 
 #[test]
 fn doctor_asks_the_node_about_a_transport_that_wraps_its_datagrams() {
-    let group = LEDGER.found(2, &[SMALL, STEADY].concat());
+    let group = found_unencrypted(2);
     let transport = || Datagrams::new(|at, waker| Ok(Scrambled(Plain::open(at, waker)?, 255)));
     let doctor = || {
         let report = out(&LEDGER.run(&group, 0, &["doctor", "--timeout-ms", "300"], ""));

@@ -81,7 +81,9 @@ fn replace_follower(
     wait("the new member has the same state", || {
         state(node).is_some() && state(node) == state((node + 1) % 3)
     });
-    assert_eq!(group.status(node).unwrap()["skipped_entries"], skipped);
+    wait("it knows of the skipped entries", || {
+        group.status(node).unwrap()["skipped_entries"] == skipped
+    });
 }
 
 #[test]

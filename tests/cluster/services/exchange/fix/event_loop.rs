@@ -201,3 +201,28 @@ fn lone_order_wakes_no_thread_under_dedicated_placement() {
     assert!(counts[0].iter().all(|&count| count < ORDERS / 3), "{counts:?}");
     assert!(counts[1].iter().all(|&count| count >= ORDERS / 3), "{counts:?}");
 }
+
+#[test]
+fn gateway_with_only_its_own_credential_follows_a_renewal_and_names_a_revocation() {
+    let venue = Venue::open(1, &[]);
+    let folder = venue.group.path();
+    let identity = |args: &[&str]| assert!(venue.group.run(0, "identity", args).status.success());
+    identity(&["issue", "gateway", "--dir", folder.to_str().unwrap()]);
+    let text = fs::read_to_string(folder.join("client.toml")).unwrap();
+    let own = text.replace("key_file = \"client.key\"", "credential_file = 'gateway.credential'");
+    assert_ne!(own, text);
+    fs::write(folder.join("client.toml"), own).unwrap();
+    let gateway = venue.gateway(PATIENT, "");
+    let is_served = |name| {
+        let mut peer = gateway.log_on(name, 1, LOGON);
+        peer.expect(&["35=A"]);
+        trade(&mut peer, name);
+    };
+    is_served("BOB");
+
+    identity(&["revoke", "gateway"]);
+    wait_until("the cause", || gateway.get("/health").contains("the gateway's own credential"));
+    identity(&["issue", "gateway", "--replace", "--dir", folder.to_str().unwrap()]);
+    wait_until("good health", || gateway.get("/health").starts_with("HTTP/1.1 200"));
+    is_served("ALICE");
+}

@@ -109,6 +109,8 @@ fn check_shows_defaults_warnings_and_mistakes_without_a_cluster() {
     assert_eq!(party, toml::Value::Table(expected));
     assert_contains(&err(&converted), &["MaxLatency has no counterpart"]);
     assert!(!err(&converted).contains("FileStorePath") && !err(&converted).contains("cret"));
+    assert_contains(&err(&converted), &["needs `plaintext = true`"]);
+    let file = file.replace("[[counterparty]]", "[[counterparty]]\nplaintext = true");
     assert_contains(&out(&check(&firm, &file)), &["dialled at a.example:1 or b.example:2"]);
 }
 
