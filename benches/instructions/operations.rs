@@ -192,6 +192,7 @@ fn commit(times: u64) {
                 promised: Position(black_box(192 + n)),
                 term_opened: Position(32),
                 followers: DurabilityLevel::Memory,
+                unsynced_bytes_max: 0,
             };
             black_box(commit_position(leader, black_box(&others), 5, Commit(Position(64))));
         }

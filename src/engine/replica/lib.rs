@@ -43,9 +43,9 @@
 //! | Advance the commit position | leader | `leader/mod.rs` | `advance_commit` |
 //! | Adopt the commit position from a leader's header | follower | `follower/mod.rs` | `advance_follower_commit` |
 //!
-//! **An entry commits** when the leader and enough other voters for a majority have acknowledged,
-//! in the current leadership, both the entry and the leader's term start entry. A node acknowledges
-//! an entry once it holds it at its durability level, `memory` or `disk`. A node that may have lost
+//! **An entry commits** when a majority of the voters has acknowledged, in the current leadership,
+//! both the entry and the leader's term start entry. Unless the followers sync, the leader must be one of them.
+//! A node acknowledges an entry once it holds it at its durability level, `memory` or `disk`. A node that may have lost
 //! entries counts only with synced ones, and one that lost all its state never counts.
 //! `leader/quorum.rs` has the rule.
 //!

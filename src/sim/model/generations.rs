@@ -220,6 +220,7 @@ impl Histories {
             promised: position(node.log.length),
             term_opened: position(term_state.opened),
             followers: quorate_base::link::DurabilityLevel::Memory,
+            unsynced_bytes_max: 0,
         };
         let number = if node.alone { 1 } else { voters.count_ones() as usize };
         let commit = commit_position(side, &others, number, node.answers_for.commit)?;

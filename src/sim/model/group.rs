@@ -453,6 +453,7 @@ impl Group {
             promised: position(core.durable),
             term_opened: position(opened),
             followers: DurabilityLevel::Memory,
+            unsynced_bytes_max: 0,
         };
         let before = Commit(position(core.commit));
         let others = &core.others[..self.nodes];

@@ -200,6 +200,7 @@ impl Pair {
             promised: Position(u64::from(node.log.length)),
             term_opened: Position(u64::from(term_state.opened)),
             followers: DurabilityLevel::Memory,
+            unsynced_bytes_max: 0,
         };
         let before = Commit(Position(u64::from(node.known)));
         let commit = commit_position(side, &others, voters.count_ones() as usize, before)?;

@@ -517,6 +517,7 @@ impl Sync {
             promised: node.log.tail().position,
             term_opened: node.leads?,
             followers: DurabilityLevel::Memory,
+            unsynced_bytes_max: 0,
         };
         let others: Vec<_> = (0..self.nodes)
             .filter(|&j| j != n)

@@ -206,6 +206,7 @@ impl Verified {
             promised: node.log.tail().position,
             term_opened: opened,
             followers: quorate_base::link::DurabilityLevel::Memory,
+            unsynced_bytes_max: 0,
         };
         let others: Vec<_> = (0..self.nodes)
             .filter(|&j| j != i)

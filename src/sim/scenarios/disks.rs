@@ -1,6 +1,7 @@
 //! Full and stalled disks.
 
 use super::{Fault, MS, Nanos, Script};
+use quorate_base::link::{Durability, DurabilityLevel};
 
 /// Injects the fault on all three nodes.
 fn everywhere(script: Script, fault: Fault, for_ms: u64) -> Script {
@@ -70,6 +71,42 @@ fn leader_with_a_stalled_disk_steps_down() {
     assert!(leads.len() == 2 && leads[1].0 < 1600, "{leads:?}");
     assert_eq!(played.outcome.coverage.of("lead-given-up"), 1);
     assert!(played.answered(1700, 4000) > 200, "the others go on without it");
+}
+
+fn all_syncing(mut script: Script) -> Script {
+    let level = DurabilityLevel::Disk;
+    script.plan.durability = Durability { leader: level, follower: level };
+    script
+}
+
+#[test]
+fn followers_that_sync_commit_through_a_pause_of_the_leaders_disk() {
+    let played = all_syncing(Script::of(3)).at(1000, Fault::DiskStall, 0, 300 / STALL_PARTS).play();
+    assert_eq!(played.leads().len(), 1);
+    let before = played.answered(740, 1000);
+    let meanwhile = played.answered(1030, 1290);
+    assert!(before > 20 && meanwhile * 10 > before * 8, "{before} before, {meanwhile} meanwhile");
+}
+
+/// The checkers compare every reply and every committed entry with the later leaders' logs.
+#[test]
+fn replies_outlive_a_leader_that_loses_power_before_its_sync() {
+    for nodes in [3, 5] {
+        let script =
+            all_syncing(Script::of(nodes)).at(1000, Fault::DiskStall, 0, 400 / STALL_PARTS);
+        let played = script.at(1300, Fault::PowerLoss, 0, 500).play();
+        assert!(played.answered(1030, 1290) > 20, "these are not on the leader's disk");
+        assert!(played.leads().len() > 1 && played.answered(1800, 2600) > 50);
+    }
+}
+
+#[test]
+fn leader_with_a_stalled_disk_steps_down_although_the_others_commit() {
+    let played =
+        all_syncing(Script::of(3)).at(1000, Fault::DiskStall, 0, 3000 / STALL_PARTS).play();
+    let leads = played.leads();
+    assert!(leads.len() == 2 && leads[1].0 < 1600, "{leads:?}");
+    assert!(played.answered(1700, 4000) > 200);
 }
 
 #[test]

@@ -75,6 +75,8 @@ const SEND_BYTES_MAX: usize = 256 * 1024;
 const SENDS_MAX: usize = 16;
 /// How often control is reminded of a node that still waits for its readmission, ns.
 const READMIT_REPEAT_NS: u64 = Nanos::SECOND;
+/// How many stream windows of committed entries may wait for the leader's own sync.
+const UNSYNCED_WINDOWS_MAX: u64 = 2;
 
 /// The leader's buffers and tables. They are allocated once and reused in every term.
 #[derive(Debug)]
@@ -376,7 +378,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let mut work = self.serve_clients(now);
         if self.cluster.durability.leader == DurabilityLevel::Disk {
-            // The commit waits longer for this disk than for the followers, so the disk starts first.
+            // A sync takes longer than a send, so the disk starts first.
             self.wake_sync();
         }
         work += self.transmit(now);
@@ -594,6 +596,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Applies the commit rule, and schedules sending the new commit position. Returns 1 if it rose.
     fn advance_commit(&mut self, now: Now) -> usize {
+        if self.commit.0 == self.log.tail().position {
+            return 0;
+        }
         let durability = self.counted_durability();
         let acked = self.acked_position(durability.leader);
         let promised =
@@ -602,7 +607,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mutants = self.settings.mutants;
         let opened = leading.term_opened;
         let term_opened = if mutants.has(Mutant::CommitOldTerm) { Position(0) } else { opened };
-        let side = LeaderSide { promised, term_opened, followers: durability.follower };
+        let side = LeaderSide {
+            promised,
+            term_opened,
+            followers: durability.follower,
+            unsynced_bytes_max: UNSYNCED_WINDOWS_MAX * self.settings.window_bytes,
+        };
         let others = &leading.others[..self.settings.peers.len()];
         let voters = if mutants.has(Mutant::CommitAlone) { 1 } else { leading.voters };
         let Some(commit) = quorum::commit_position(side, others, voters, self.commit) else {
@@ -610,9 +620,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         if mutants.asserts_hot_path() {
             let holds = |it: &&Progress| it.voter && !it.stateless && it.verified >= commit.0;
-            let copies = 1 + others.iter().filter(holds).count();
+            let has_acked = commit.0 <= promised;
+            let copies = usize::from(has_acked) + others.iter().filter(holds).count();
             assert!(copies > voters / 2, "a majority of the voters has a committed entry");
-            assert!(commit.0 <= promised, "the leader is part of that majority");
+            assert!(has_acked || durability.follower == DurabilityLevel::Disk, "it is on a disk");
             assert!(!leading.over, "a leadership that has ended commits nothing");
         }
         // While entries are in flight, a later commit follows within a round trip.

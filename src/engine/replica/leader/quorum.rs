@@ -1,12 +1,16 @@
-//! The commit rule: an entry commits once a majority of voters, the leader included, has
-//! acknowledged both the entry and the leader's term start.
+//! The commit rule: an entry commits once a majority of voters has acknowledged both the entry and
+//! the leader's term start (Raft §5.3 and §5.4.2).
 //!
-//! This follows Raft §5.3 and §5.4.2, but is stricter: the leader must be part of the majority.
-//! With the leader at the `disk` level, every committed entry is therefore on at least one disk.
+//! If the followers acknowledge from memory, the leader must be part of that majority. With the
+//! leader at the `disk` level, every committed entry is therefore on at least one disk. If the
+//! followers sync, any majority will do (Raft thesis §10.2.1), so a pause of the leader's disk
+//! delays no commit.
 //!
 //! # Invariants
 //!
-//! * The commit position only rises, and never passes the leader's own acknowledged position.
+//! * The commit position only rises. It passes the leader's own acknowledged position only if a
+//!   majority has synced the entries, and by no more than [`LeaderSide::unsynced_bytes_max`].
+//! * The leader has itself acknowledged its term start before anything commits.
 //! * Entries of earlier terms commit only together with the term start entry.
 //! * Observers and stateless nodes never count. A provisional node counts only with synced entries.
 //! * Only acknowledgements from the newest known incarnation of a node count.
@@ -86,9 +90,23 @@ pub struct LeaderSide {
     pub term_opened: Position,
     /// The durability level that followers must reach.
     pub followers: DurabilityLevel,
+    /// How far the commit position may pass `promised`. The leader keeps unsynced entries in memory,
+    /// so a disk that stays slower than the others must set the pace.
+    pub unsynced_bytes_max: u64,
 }
 
-/// The highest position that the leader and enough voters for a majority have acknowledged.
+impl LeaderSide {
+    /// The highest position that a majority without the leader may commit.
+    fn reach(&self) -> Position {
+        if self.followers == DurabilityLevel::Disk && self.promised >= self.term_opened {
+            self.promised.plus(self.unsynced_bytes_max)
+        } else {
+            self.promised
+        }
+    }
+}
+
+/// The highest position that a majority of the voters has acknowledged.
 ///
 /// Returns `None` if that position is not above `before`, or does not include the term start.
 /// The leader must not appear as a voter in `others`. `voters` counts the leader too.
@@ -100,16 +118,21 @@ pub fn commit_position(
     voters: usize,
     before: Commit,
 ) -> Option<Commit> {
-    if leader.promised <= before.0 {
+    let reach = leader.reach();
+    if reach <= before.0 {
         return None;
     }
-    // The leader is always part of the quorum, so the others make up the rest of it.
     let counts =
         others.iter().filter(|other| other.voter).map(|other| other.counts(leader.followers));
-    let position = match majority(voters) - 1 {
+    let mut position = match majority(voters) - 1 {
         0 => leader.promised,
-        needed => nth_highest(&counts, needed)?.min(leader.promised),
+        needed => nth_highest(&counts, needed)?,
     };
+    if position > leader.promised {
+        // `reach` need not be the end of a frame, so a position beyond it cannot be cut short.
+        let without_leader = nth_highest(&counts, majority(voters)).filter(|&end| end <= reach);
+        position = without_leader.unwrap_or_default().max(leader.promised);
+    }
     (position >= leader.term_opened && position > before.0).then_some(Commit(position))
 }
 
@@ -133,13 +156,48 @@ mod tests {
         Progress { voter: true, promised: Position(promised), ..Progress::default() }
     }
 
-    fn committed(leader: u64, opened: u64, others: &[Progress]) -> Option<u64> {
-        let side = LeaderSide {
-            promised: Position(leader),
+    fn side(promised: u64, opened: u64, followers: DurabilityLevel) -> LeaderSide {
+        LeaderSide {
+            promised: Position(promised),
             term_opened: Position(opened),
-            followers: DurabilityLevel::Memory,
-        };
+            followers,
+            unsynced_bytes_max: 1000,
+        }
+    }
+
+    fn committed(leader: u64, opened: u64, others: &[Progress]) -> Option<u64> {
+        let side = side(leader, opened, DurabilityLevel::Memory);
         commit_position(side, others, others.len() + 1, Commit::default()).map(|commit| commit.0.0)
+    }
+
+    /// The commit position if every node syncs, and the followers have synced up to `durable`.
+    fn committed_on_disks(leader: u64, opened: u64, durable: &[u64]) -> Option<u64> {
+        let synced = |&end: &u64| Progress { durable: Position(end), ..voter(end) };
+        let others: Vec<_> = durable.iter().map(synced).collect();
+        let side = side(leader, opened, DurabilityLevel::Disk);
+        commit_position(side, &others, others.len() + 1, Commit::default()).map(|commit| commit.0.0)
+    }
+
+    #[test]
+    fn disks_of_any_majority_commit() {
+        assert_eq!(committed_on_disks(32, 32, &[128, 96]), Some(96));
+        assert_eq!(committed_on_disks(64, 32, &[128, 32]), Some(64));
+        assert_eq!(committed_on_disks(128, 32, &[96, 64]), Some(96));
+        assert_eq!(committed_on_disks(32, 32, &[128]), Some(32), "two voters need both");
+        assert_eq!(committed_on_disks(32, 32, &[128, 128, 64]), Some(64), "four need three");
+        assert_eq!(committed_on_disks(32, 32, &[160, 128, 96, 64]), Some(96));
+    }
+
+    #[test]
+    fn term_start_needs_the_leaders_own_disk() {
+        assert_eq!(committed_on_disks(32, 64, &[128, 128]), None);
+        assert_eq!(committed_on_disks(64, 64, &[128, 128]), Some(128));
+    }
+
+    #[test]
+    fn leaders_disk_sets_the_pace_once_it_is_far_behind() {
+        assert_eq!(committed_on_disks(32, 32, &[1032, 1032]), Some(1032));
+        assert_eq!(committed_on_disks(32, 32, &[1064, 1064]), Some(32));
     }
 
     #[test]
@@ -150,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_never_passes_the_leaders_acknowledged_position() {
+    fn acknowledgements_from_memory_never_commit_without_the_leader() {
         assert_eq!(committed(50, 0, &[voter(100), voter(100)]), Some(50));
     }
 
@@ -171,8 +229,7 @@ mod tests {
     #[test]
     fn unsynced_acknowledgements_do_not_count_at_the_disk_level() {
         let on_disk = |durable| Progress { durable: Position(durable), ..voter(100) };
-        let followers = DurabilityLevel::Disk;
-        let side = LeaderSide { promised: Position(100), term_opened: Position(0), followers };
+        let side = side(100, 0, DurabilityLevel::Disk);
         let commit = |others: &[Progress]| commit_position(side, others, 3, Commit::default());
         assert_eq!(commit(&[on_disk(0), on_disk(0)]), None);
         assert_eq!(commit(&[on_disk(64), on_disk(0)]), Some(Commit(Position(64))));
@@ -181,11 +238,7 @@ mod tests {
     #[test]
     fn observers_never_count() {
         let observer = Progress { voter: false, ..voter(100) };
-        let side = LeaderSide {
-            promised: Position(100),
-            term_opened: Position(0),
-            followers: DurabilityLevel::Memory,
-        };
+        let side = side(100, 0, DurabilityLevel::Memory);
         assert_eq!(commit_position(side, &[observer, voter(0)], 2, Commit::default()), None);
     }
 
@@ -194,11 +247,7 @@ mod tests {
         // As on a real leader, the slice includes the leader's own slot, which is not a voter.
         let mut others = [voter(64); NODES_MAX];
         others[3] = Progress::default();
-        let side = LeaderSide {
-            promised: Position(96),
-            term_opened: Position(0),
-            followers: DurabilityLevel::Memory,
-        };
+        let side = side(96, 0, DurabilityLevel::Memory);
         let commit = commit_position(side, &others, NODES_MAX, Commit::default());
         assert_eq!(commit, Some(Commit(Position(64))));
     }

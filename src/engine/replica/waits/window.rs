@@ -42,7 +42,7 @@ pub(super) struct Progress {
     pub(super) tail: Position,
     pub(super) tail_sequence: u64,
     pub(super) durable: Position,
-    /// What the leader itself has acknowledged.
+    /// The end of the entries that do not wait for the leader's own disk.
     pub(super) stored: Position,
     pub(super) commit: Position,
     pub(super) applied_sequence: u64,
@@ -146,7 +146,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             tail: self.log.tail().position,
             tail_sequence: self.log.tail().sequence.0,
             durable: self.durable.0,
-            stored: self.acked_position(self.counted_durability().leader),
+            stored: self.acked_position(self.counted_durability().leader).max(self.commit.0),
             commit: self.commit.0,
             applied_sequence: self.state.sequence().0,
             is_output_full: self.applier.output.was_full(),

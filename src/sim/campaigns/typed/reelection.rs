@@ -58,6 +58,7 @@ pub(super) fn set_up(plan: &mut Plan) {
     plan.think_ns *= 3;
     // The script delays a commit by stalling the leader's disk.
     plan.durability.leader = DurabilityLevel::Disk;
+    plan.durability.follower = DurabilityLevel::Memory;
 }
 
 pub(super) fn play(campaign: &mut Campaign) -> Checked {
