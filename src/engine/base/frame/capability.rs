@@ -118,6 +118,8 @@ capabilities! {
     RenewedNames = 11;
     /// Datagrams are encrypted unless an operator has chosen otherwise, with AEGIS or with a credential's own key.
     ShortEnvelope = 11;
+    /// The kill switch tells an unknown order from a refused request, and counts the service's own status requests.
+    ExactAnswers = 11;
 }
 
 impl Capability {

@@ -12,8 +12,7 @@ const EXPIRE_DATE: u32 = 432;
 /// What a message of a venue states about the order under the `ClOrdID` that it names.
 ///
 /// After a replace request, the order may be live under another id. The kill switch reads answers in
-/// this way from feature level 10. The result for a given message never changes, so a service may base
-/// its state on it.
+/// this way. The result for a given message never changes, so a service may base its state on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum OrderState {
@@ -29,7 +28,7 @@ pub enum OrderState {
     /// [`OrderState::ANSWER_TIME`].
     Unknown,
     /// The venue has refused a request, and does not state what has become of the order. If the request
-    /// was the new order itself, that is not live. Otherwise, ask for the order's status.
+    /// was the new order itself, that is not live. After a cancel or a replace request, ask for the order's status.
     Refused,
 }
 
@@ -42,6 +41,24 @@ impl OrderState {
     ///
     /// `is_day_order` says that the order was sent with a `TimeInForce` of at most one day, or with none.
     /// It decides whether "done for the day" is an end, unless the message has a `TimeInForce` or an expiry.
+    #[must_use]
+    pub fn read(message: Message<'_>, is_day_order: bool) -> Option<Self> {
+        let is_for_other_reason = message.number(tag::ORD_REJ_REASON).is_some_and(|it| it != 5);
+        let is_unknown_id = message.kind() == "j"
+            && message.number(tag::BUSINESS_REJECT_REASON) == Some(1)
+            && matches!(message.text(tag::REF_MSG_TYPE), Some("F" | "H"));
+        Some(match Self::of(message, is_day_order)? {
+            Self::Unknown if message.kind() == "8" && is_for_other_reason => Self::Refused,
+            Self::Refused if is_unknown_id => Self::Unknown,
+            state => state,
+        })
+    }
+
+    /// The reading by which the logs of feature level 10 replay. Use [`OrderState::read`] in a new version
+    /// of a service.
+    ///
+    /// It takes a refused status request for an unknown order, and a BusinessMessageReject for an unknown
+    /// id for a mere refusal.
     #[must_use]
     pub fn of(message: Message<'_>, is_day_order: bool) -> Option<Self> {
         let is_day_order = states_one_day(|tag| message.get(tag)).unwrap_or(is_day_order);

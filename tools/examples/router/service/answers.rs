@@ -4,11 +4,21 @@
 use quorate::fix::{Message, OrderState, tag};
 use quorate::typed::prelude::*;
 
+use super::versions::EXACT_VERSION;
 use super::{KEEP_US, Router};
 
 /// The router sends no `TimeInForce`, so FIX makes its orders day orders.
-fn state_of(answer: Message<'_>) -> Option<OrderState> {
-    OrderState::of(answer, true)
+fn state_of(version: u32, answer: Message<'_>) -> Option<OrderState> {
+    if version >= EXACT_VERSION {
+        OrderState::read(answer, true)
+    } else {
+        OrderState::of(answer, true)
+    }
+}
+
+/// FIX 4.2 marks the answer to a status request in `ExecTransType`.
+fn is_status(report: Message<'_>) -> bool {
+    report.text(tag::EXEC_TYPE) == Some("I") || report.text(tag::EXEC_TRANS_TYPE) == Some("3")
 }
 
 /// Binance has no status requests, and gives its reason only in this form.
@@ -45,7 +55,7 @@ impl Router {
     pub(super) fn take_refused_cancel(&mut self, cx: &mut Cx<'_, Self>, refusal: Message<'_>) {
         let id = self.order_of(refusal).unwrap_or_default();
         self.ask_for_status(cx, id);
-        let state = state_of(refusal);
+        let state = state_of(cx.version(), refusal);
         let is_unknown = state == Some(OrderState::Unknown) || is_unknown_at_binance(refusal);
         if state == Some(OrderState::Filled)
             && let Some(order) = self.open_order(id).cloned()
@@ -59,6 +69,21 @@ impl Router {
         }
     }
 
+    /// Some venues reject a cancel or a status request with the reason "unknown id".
+    pub(super) fn close_if_unknown(
+        &mut self,
+        cx: &mut Cx<'_, Self>,
+        request: u64,
+        reject: Message<'_>,
+    ) {
+        let id = self.cancels.get(&request).copied().unwrap_or(request);
+        if state_of(cx.version(), reject) == Some(OrderState::Unknown)
+            && !self.may_be_checked(cx, id)
+        {
+            self.close(id);
+        }
+    }
+
     /// Returns whether this report ends its order.
     pub(super) fn read_report(
         &mut self,
@@ -67,8 +92,9 @@ impl Router {
         report: Message<'_>,
     ) -> bool {
         let is_accepted = !self.unanswered.contains_key(&id);
-        match state_of(report) {
+        match state_of(cx.version(), report) {
             Some(OrderState::Unknown) => !self.may_be_checked(cx, id),
+            Some(OrderState::Refused) if is_status(report) => false,
             // The venue has got an accepted order twice, and has rejected only the duplicate.
             Some(OrderState::Refused)
                 if report.number(tag::ORD_REJ_REASON) == Some(6) && is_accepted =>

@@ -9,7 +9,7 @@ use quorate::fix::{self, BusinessReject, Decimal, Message, Notice, Outgoing, tag
 use quorate::service::{IdentityName, StreamName};
 use quorate::typed::prelude::*;
 
-use self::versions::{EVIDENCE_VERSION, PROOF_VERSION, STANDARD_VERSION};
+use self::versions::{EVIDENCE_VERSION, EXACT_VERSION, PROOF_VERSION, STANDARD_VERSION};
 
 /// It bounds the status requests after a Logon.
 const OPEN_ORDERS_MAX: usize = 1000;
@@ -110,7 +110,7 @@ state! {
 
 impl Machine for Router {
     const NAME: &'static str = "router";
-    const VERSIONS: RangeInclusive<u32> = 1..=PROOF_VERSION;
+    const VERSIONS: RangeInclusive<u32> = 1..=EXACT_VERSION;
     type Command = Command;
     /// The id of a new order.
     type Reply = Option<u64>;
@@ -228,12 +228,13 @@ impl fix::Application for Router {
                 if let Some(id) = order.and_then(|it| it.number(tag::CL_ORD_ID)).or(named) {
                     self.close(id);
                 }
-                // The reject of a cancel says nothing about its order.
+                // Most rejects of a cancel say nothing about its order.
                 let request = original.and_then(|it| it.number(tag::CL_ORD_ID));
                 let request = request.or(reject.number(tag::BUSINESS_REJECT_REF_ID));
                 if let Some(&id) = request.and_then(|it| self.cancels.get(&it)) {
                     self.ask_for_status(cx, id);
                 }
+                self.close_if_unknown(cx, request.unwrap_or_default(), reject);
             }
             // It may have been a fill. An unreadable answer to a status request is not asked for again.
             Notice::InboundRejected { message, .. }

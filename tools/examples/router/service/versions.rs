@@ -13,6 +13,8 @@ pub(super) const EVIDENCE_VERSION: u32 = 2;
 pub(super) const STANDARD_VERSION: u32 = 3;
 /// From this version, `answers` decides whether an order has ended.
 pub(super) const PROOF_VERSION: u32 = 4;
+/// From this version, it tells an unknown order from a refused request.
+pub(super) const EXACT_VERSION: u32 = 5;
 
 pub(super) fn ends_order(version: u32, report: Message<'_>) -> bool {
     if version >= STANDARD_VERSION {

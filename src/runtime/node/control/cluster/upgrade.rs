@@ -23,7 +23,7 @@ const ENABLES: [(u64, &str); 2] = [
     ),
     (
         LEVEL_11,
-        "a faster cipher, clients without the shared key, \
+        "a faster cipher, clients without the shared key, a FIX kill switch that reads more answers, \
          the skipping of commands that panic, session names that continue under a renewed credential, and \
          members that notice a volume that was set back and keep messages for each other's exporters",
     ),

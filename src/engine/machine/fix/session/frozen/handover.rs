@@ -1,7 +1,7 @@
 //! Moves what a line knows under the rules of feature level 9 into the register.
 
 use super::super::dialling::initiator::Initiator;
-use super::super::kill_switch::register::Number;
+use super::super::kill_switch::register::{Number, Rules};
 use super::super::outbound::queue::Priority;
 use super::cancels::{OpenCancel, subject};
 use crate::service::IdentityName;
@@ -23,8 +23,15 @@ impl Initiator {
         let is_new = |fields: &[u8]| kinds.iter().any(|kind| fields.starts_with(*kind));
         for (value, copy) in pending.iter().filter(|(_, it)| is_new(&it.fields.0)) {
             let number = Number { base, value: *value };
-            self.register.enter(name, &copy.fields.0);
-            self.register.note_transmitted(name, &copy.fields.0, number, false, copy.time);
+            self.register.enter(name, &copy.fields.0, Rules::Level10);
+            self.register.note_transmitted(
+                name,
+                &copy.fields.0,
+                number,
+                false,
+                Rules::Level10,
+                copy.time,
+            );
         }
         for ids in self.chains.newest_chains(name) {
             self.register.inherit_ids(name, &ids, now);
@@ -32,7 +39,7 @@ impl Initiator {
         self.chains.forget(name);
         let queued: Vec<_> = self.queued(name).map(|(_, queued)| queued.copy.clone()).collect();
         for copy in &queued {
-            self.register.enter(name, &copy.fields.0);
+            self.register.enter(name, &copy.fields.0, Rules::Level10);
         }
         // A copy of a cancel says more than the record of it, which has only one id of the order.
         let mut entered = std::collections::BTreeSet::new();
@@ -41,7 +48,13 @@ impl Initiator {
             if self.priority(name, &copy.fields.0) == Priority::Cancel
                 && let Some(cancel) = self.cancels.get(&(name, id.clone()))
             {
-                self.register.enter_cancel(name, &copy.fields.0, cancel.is_awaited, now);
+                self.register.enter_cancel(
+                    name,
+                    &copy.fields.0,
+                    cancel.is_awaited,
+                    Rules::Level10,
+                    now,
+                );
                 entered.insert(id);
             }
         }
@@ -49,7 +62,13 @@ impl Initiator {
         for id in cancels.map(|(key, _)| key.1.clone()).collect::<Vec<_>>() {
             if let Some(cancel) = self.close_cancel(name, &id).filter(|_| !entered.contains(&id)) {
                 let fields = request(&id, &cancel).replace('|', "\x01");
-                self.register.enter_cancel(name, fields.as_bytes(), cancel.is_awaited, now);
+                self.register.enter_cancel(
+                    name,
+                    fields.as_bytes(),
+                    cancel.is_awaited,
+                    Rules::Level10,
+                    now,
+                );
             }
         }
     }

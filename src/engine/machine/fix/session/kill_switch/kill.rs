@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::register::{Effect, Register};
+use super::register::{Effect, Register, Rules};
 use crate::fix::outlet::may_cancel;
 use crate::fix::session::dialling::dial::SUSPENDED;
 use crate::fix::session::dialling::initiator::{Initiator, Kept};
@@ -70,6 +70,7 @@ impl Initiator {
         &mut self,
         name: IdentityName,
         fields: &[u8],
+        rules: Rules,
         now: Timestamp,
     ) {
         // Declaring a request for information lets it pass a suspension, but it ends no order.
@@ -80,14 +81,14 @@ impl Initiator {
         }
         if self.register.has(name) {
             let is_awaited = self.line(name).is_some_and(|line| line.kill.is_watching);
-            self.register.enter_cancel(name, fields, is_awaited, now);
+            self.register.enter_cancel(name, fields, is_awaited, rules, now);
         } else {
             self.open_cancel_for(name, fields);
         }
     }
 
     /// Has the operator wait for the unanswered cancels.
-    fn start_wait(&mut self, name: IdentityName, now: Timestamp) {
+    fn start_wait(&mut self, name: IdentityName, rules: Rules, now: Timestamp) {
         self.await_cancels(name, true);
         self.register.start_wait(name, now);
         // The queue may also hold mass cancels. The register follows the others already.
@@ -101,7 +102,7 @@ impl Initiator {
             .cloned()
             .collect();
         for cancel in waiting {
-            self.watch_cancel(name, &cancel.0, now);
+            self.watch_cancel(name, &cancel.0, rules, now);
         }
     }
 
@@ -200,7 +201,7 @@ impl<A: Application> Turn<'_, '_, A> {
         });
         let initiator = &mut self.service.sessions().initiator;
         initiator.start_verdict(name, self.cx.time);
-        initiator.start_wait(name, self.cx.time);
+        initiator.start_wait(name, Rules::of(self.cx), self.cx.time);
         let mut ending = Ending::Done;
         self.with_headroom(|turn| ending = turn.cancel());
         let is_suspended = self.service.sessions().is_suspended(name);
@@ -226,7 +227,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let base = self.party().base;
         let initiator = &mut self.service.sessions().initiator;
         let effect = if initiator.register.has(name) {
-            initiator.register.take(name, message, base, now)
+            initiator.register.take(name, message, base, Rules::of(self.cx), now)
         } else {
             initiator.take_without_register::<A>(name, message, now);
             Effect::None

@@ -8,7 +8,7 @@ use crate::fix::outlet::can_expire;
 use crate::fix::record::Stored;
 use crate::fix::session::dialling::initiator::{Initiator, Kept};
 use crate::fix::session::kill_switch::kill::meaning;
-use crate::fix::session::kill_switch::register::Number;
+use crate::fix::session::kill_switch::register::{Number, Rules};
 use crate::fix::session::layer::logout::Phase;
 use crate::fix::session::turn::Turn;
 use crate::fix::session::{Application, Sessions, publish};
@@ -263,7 +263,7 @@ impl Sessions {
     ) {
         let fields = message.as_bytes();
         if self.initiator.register.has(to) {
-            self.initiator.register.enter(to, fields);
+            self.initiator.register.enter(to, fields, Rules::of(cx));
         }
         self.queue_message(cx, to, message, is_transient);
     }
@@ -288,7 +288,7 @@ impl Sessions {
         let cancelled = self.initiator.cancelled_in_queue(to, fields);
         match priority {
             Priority::Cancel if cancelled.is_none() => {
-                self.initiator.watch_cancel(to, fields, cx.time);
+                self.initiator.watch_cancel(to, fields, Rules::of(cx), cx.time);
             }
             Priority::Order => self.note_undeclared(to, message.kind()),
             _ => {}
@@ -406,6 +406,7 @@ impl Sessions {
                 &copy.fields.0,
                 number,
                 is_transient,
+                Rules::of(cx),
                 cx.time,
             );
         } else if is_order {

@@ -1,6 +1,7 @@
 //! Cases of a dialled session that the simulation does not reach.
 
 mod level_10;
+mod level_11;
 mod level_7;
 mod level_8;
 mod level_9;

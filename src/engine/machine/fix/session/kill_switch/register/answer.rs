@@ -1,7 +1,7 @@
 //! Finds the one order that a message of the venue names.
 
 use super::order::{Id, Naming, Order, Probe, Wait};
-use super::{HOLDERS_MAX, Item, Key, Number, Register, order_id, text};
+use super::{HOLDERS_MAX, Item, Key, Number, Register, Rules, order_id, text};
 use crate::fix::order_state::is_status;
 use crate::fix::{Message, OrderState, tag};
 use crate::service::IdentityName;
@@ -16,6 +16,7 @@ pub(super) struct Answer<'a> {
     pub(super) number: Option<Number>,
     pub(super) is_refusal: bool,
     pub(super) refers: Refers,
+    rules: Rules,
 }
 
 /// The kind of request that a message says it answers.
@@ -42,7 +43,7 @@ pub(in crate::fix::session) enum Effect {
 }
 
 impl<'a> Answer<'a> {
-    fn new(message: Message<'a>, base: u64) -> Self {
+    fn new(message: Message<'a>, base: u64, rules: Rules) -> Self {
         let kind = message.kind();
         let is_reject = matches!(kind, "3" | "j");
         let refers = match kind {
@@ -78,7 +79,22 @@ impl<'a> Answer<'a> {
             number: number.map(|value| Number { base, value }),
             is_refusal: is_reject || kind == "9" || is_rejected,
             refers,
+            rules,
         }
+    }
+
+    pub(super) fn state(&self, is_day_order: bool) -> Option<OrderState> {
+        match self.rules {
+            Rules::Level10 => OrderState::of(self.message, is_day_order),
+            Rules::Exact => OrderState::read(self.message, is_day_order),
+        }
+    }
+
+    /// Whether the request for `id` is too old to be the new order that this answers, if a newer one fits.
+    fn has_outlived(&self, id: &Id, now: Timestamp) -> bool {
+        self.rules == Rules::Exact
+            && self.may_answer_new_order()
+            && id.checked_until().is_some_and(|time| time <= now)
     }
 
     pub(super) fn may_refuse_new_order(&self) -> bool {
@@ -101,17 +117,18 @@ impl Register {
         party: IdentityName,
         message: Message<'_>,
         base: u64,
+        rules: Rules,
         now: Timestamp,
     ) -> Effect {
         if !matches!(message.kind(), "8" | "9" | "3" | "j" | "r" | "b" | "AI" | "N") {
             return Effect::None;
         }
-        let answer = Answer::new(message, base);
+        let answer = Answer::new(message, base, rules);
         if let Some(effect) = self.take_for_many(party, &answer, now) {
             return effect;
         }
         let mut is_private = false;
-        let mut orders = self.find(party, &answer);
+        let mut orders = self.find(party, &answer, now);
         // The register may have one order twice, if a cancel has named it only by its `OrderID`.
         if !answer.is_refusal && answer.refers != Refers::Status {
             let mut nameless = self.orders_with(party, answer.order_id.as_ref().map(Key::venue));
@@ -148,7 +165,10 @@ impl Register {
         };
         let is_shared =
             answer.is_refusal && self.orders_with(party, own.map(Key::client)).iter().any(is_other);
-        let naming = Naming { is_alias, is_shared };
+        // Such a reject has no `OrderID` that could tell the orders with one `ClOrdID` apart.
+        let is_vague = answer.message.kind() == "j"
+            && (is_shared || self.orders_with(party, own.map(Key::probe)).iter().any(is_other));
+        let naming = Naming { is_alias, is_shared, is_vague };
         let is_private = self.change(party, serial, |order| order.take(answer, naming, now));
         if was_unanswered && self.order(party, serial).is_some_and(|order| !order.awaits(own)) {
             self.settle_reuse(party, serial, answer, was_new, now);
@@ -158,7 +178,7 @@ impl Register {
 
     /// Returns the order that the message names, if it is clear which. Only the refusal of a cancel that
     /// has named several orders is about all of them.
-    fn find(&self, party: IdentityName, answer: &Answer<'_>) -> Vec<u64> {
+    fn find(&self, party: IdentityName, answer: &Answer<'_>, now: Timestamp) -> Vec<u64> {
         let own = answer.own_id.as_ref();
         let original = answer.original.as_ref();
         let order = |serial: &u64| self.order(party, *serial);
@@ -173,7 +193,10 @@ impl Register {
         {
             // The reject of a duplicate has the `OrderID` of the earlier order, so that must not decide.
             let is_new = |it: &Order| it.ids[0].is(own) && it.ids[0].unanswered_since.is_some();
-            if let Some(serial) = by_own.iter().find(|it| order(it).is_some_and(is_new)) {
+            let new = by_own.iter().filter(|it| order(it).is_some_and(is_new));
+            let is_old =
+                |it: &&u64| order(it).is_some_and(|it| answer.has_outlived(&it.ids[0], now));
+            if let Some(serial) = new.min_by_key(is_old) {
                 return vec![*serial];
             }
         }
@@ -207,7 +230,7 @@ impl Register {
         if let Some(first) = found.first().and_then(probe) {
             let is_same = |it: &Probe| it.named == first.named && it.order_id == first.order_id;
             let is_one_question = found.iter().filter_map(probe).all(is_same);
-            // Each order has sent its own status request, and a reject proves nothing about any of them.
+            // Each order has sent its own status request, and a reject does not say which one it answers.
             if first.is_status() && (is_one_question || answer.message.kind() != "8") {
                 found.truncate(1);
             } else if first.is_status() {
@@ -251,7 +274,7 @@ impl Register {
         let others: Vec<_> = holders.filter(|&other| !is_own(other)).collect();
         if answer.is_refusal {
             // A duplicate is rejected with the state of the earlier order, which the register lacks.
-            let is_live = OrderState::of(answer.message, false) == Some(OrderState::Live);
+            let is_live = answer.state(false) == Some(OrderState::Live);
             if is_live && was_new && answer.may_answer_new_order() && others.is_empty() {
                 self.change(party, serial, |order| {
                     order.ids[0].is_struck = false;
@@ -271,7 +294,10 @@ impl Register {
                 self.put(party, other, has_order_id.then_some(alias));
             }
             let replacements: Option<Vec<Id>> = self.change(party, other, |order| {
-                let is_earlier = |id: &Id| id.text == *own && id.unanswered_since.is_none();
+                let is_earlier = |id: &Id| {
+                    id.text == *own
+                        && (id.unanswered_since.is_none() || answer.has_outlived(id, now))
+                };
                 let Some(at) = order.ids.iter().position(is_earlier) else { return Vec::new() };
                 order.ids[at].is_superseded = true;
                 // A cancel without an `OrderID` has meant whichever order has the id.

@@ -23,7 +23,8 @@ use self::key::{Key, Keys};
 use self::order::Order;
 use crate::fix::session::dialling::initiator::COPIES_MAX;
 use crate::service::IdentityName;
-use crate::typed::{Map, OrderedMap};
+use crate::typed::{Cx, Machine, Map, OrderedMap};
+use quorate_base::frame::levels::Capability;
 
 /// An id that this many entries share identifies none of them.
 const HOLDERS_MAX: usize = 16;
@@ -71,6 +72,20 @@ enum Item {
     },
     Bulk(Bulk),
     Quote(Quote),
+}
+
+/// The rules of the cluster's feature level. Stored logs replay by those of their time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::fix::session) enum Rules {
+    Level10,
+    /// Those of [`Capability::ExactAnswers`].
+    Exact,
+}
+
+impl Rules {
+    pub(in crate::fix::session) fn of<M: Machine>(cx: &Cx<'_, M>) -> Self {
+        if cx.has(Capability::ExactAnswers) { Self::Exact } else { Self::Level10 }
+    }
 }
 
 /// Each entry is on one shelf. A full shelf drops its oldest entry, so that a flood of one kind

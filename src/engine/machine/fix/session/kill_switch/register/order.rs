@@ -15,6 +15,8 @@ use quorate_base::types::Timestamp;
 const REPORT_TIME: Duration = Duration::from_secs(2);
 const IDS_MAX: usize = 16;
 const PROBES_MAX: usize = IDS_MAX + 4;
+/// Ends the description of an order without a known `ClOrdID`, if the venue requires that field.
+pub(super) const PLACEHOLDER: &str = "11=NONE\x01";
 /// The time of a request that is still in the queue.
 pub(super) const QUEUED: Timestamp = Timestamp(u64::MAX / 2);
 /// That of a request which was given up with its connection, and waits in no risk check any more.
@@ -131,7 +133,7 @@ impl Id {
     }
 
     /// Until when its request may wait in a risk check.
-    fn checked_until(&self) -> Option<Timestamp> {
+    pub(super) fn checked_until(&self) -> Option<Timestamp> {
         self.unanswered_since.map(|since| since + OrderState::ANSWER_TIME)
     }
 }
@@ -143,6 +145,8 @@ pub(super) struct Naming {
     pub(super) is_alias: bool,
     /// Another order that has not ended has the same `ClOrdID`.
     pub(super) is_shared: bool,
+    /// The message may as well be about another order.
+    pub(super) is_vague: bool,
 }
 
 /// The request that a message answers.
@@ -308,16 +312,21 @@ impl Order {
 
     /// Returns whether the message only answers a status request of the register.
     pub(super) fn take(&mut self, answer: &Answer<'_>, naming: Naming, now: Timestamp) -> bool {
-        let Some(state) = OrderState::of(answer.message, self.is_for_one_day) else { return false };
+        let Some(state) = answer.state(self.is_for_one_day) else { return false };
         let is_unnamed = self.shares_cancel_id && !naming.is_alias && !self.is_named_in(answer);
-        let state = if is_unnamed { OrderState::Refused } else { state };
+        // A reject's `RefSeqNum` names its request, whatever ids that shares with others.
+        let is_numbered =
+            answer.number.is_some() && self.probes.iter().any(|it| it.number == answer.number);
+        let is_vague = !is_numbered && (is_unnamed || naming.is_vague);
+        let state = if is_vague { OrderState::Refused } else { state };
         match self.subject(answer) {
             Some(Subject::Id(at)) => {
                 self.strike(at);
                 self.note_move(now);
             }
             Some(Subject::Probe(at)) => {
-                let is_vague = self.fits_other_question(at, answer)
+                let is_vague = !is_numbered
+                    && self.fits_other_question(at, answer)
                     && matches!(
                         state,
                         OrderState::Unknown | OrderState::Ended | OrderState::Filled
@@ -414,6 +423,12 @@ impl Order {
         })
     }
 
+    /// Whether a venue that looks up the request's `ClOrdID` finds nothing, even if the order is live.
+    fn has_placeholder(&self, probe: &Probe) -> bool {
+        probe.kind == ProbeKind::CancelWithPlaceholder
+            || probe.is_status() && probe.named.is_none() && self.description.ends_with(PLACEHOLDER)
+    }
+
     fn take_probe_answer(&mut self, probe: &Probe, state: OrderState, now: Timestamp) {
         // The venue may look up either id, so the answer counts only where they agree.
         let target = self.ids.iter().position(|id| {
@@ -426,9 +441,7 @@ impl Order {
             // The answer may be about an earlier order with the same `ClOrdID`.
             (_, Some(0)) if is_early(0) => {}
             (OrderState::Filled | OrderState::Ended, Some(at)) => self.strike_through(at),
-            (OrderState::Unknown, Some(at))
-                if probe.kind != ProbeKind::CancelWithPlaceholder && !is_early(at) =>
-            {
+            (OrderState::Unknown, Some(at)) if !self.has_placeholder(probe) && !is_early(at) => {
                 self.strike(at);
             }
             (OrderState::Live | OrderState::Cancelling, _) if self.is_rechecked => {

@@ -1,7 +1,7 @@
 //! Enters the requests of the service, and what becomes of them on their way.
 
-use super::order::{GIVEN_UP, Id, Order, Probe, ProbeKind, QUEUED, Wait};
-use super::{HOLDERS_MAX, Item, Key, Number, Register, Shelf, order_id, text};
+use super::order::{GIVEN_UP, Id, Order, PLACEHOLDER, Probe, ProbeKind, QUEUED, Wait};
+use super::{HOLDERS_MAX, Item, Key, Number, Register, Rules, Shelf, order_id, text};
 use crate::fix::order_state::states_one_day;
 use crate::fix::value::{number, split_once};
 use crate::fix::wire::SOH;
@@ -15,6 +15,11 @@ const DESCRIBING: [u32; 29] = [
     50, 57, 115, 116, 128, 129, 142, 143, 1, 109, 453, 448, 447, 452, 802, 523, 803, 55, 65, 48,
     22, 167, 200, 201, 202, 207, 460, 541, 54,
 ];
+
+/// The day of maturity, the option's attribute, and the CFI code.
+const ALSO_DESCRIBING: [u32; 3] = [205, 206, 461];
+/// Those of them that a cross has once for each side.
+const OF_A_SIDE: [u32; 9] = [54, 1, 453, 448, 447, 452, 802, 523, 803];
 
 /// The fields of an outbound message, which are split only once.
 pub(super) struct Request<'a> {
@@ -59,11 +64,29 @@ impl<'a> Request<'a> {
         (self.get(tag::ORIG_CL_ORD_ID).or(own).filter(is_name).map(text), order_id)
     }
 
-    fn description(&self) -> String {
+    fn description(&self, rules: Rules) -> String {
         let mut description = String::new();
-        for field in self.fields.iter().filter(|field| DESCRIBING.contains(&field.tag)) {
-            description.extend(field.whole.iter().copied().map(char::from));
-            description.push(SOH.into());
+        let mut sides = 0;
+        for field in &self.fields {
+            sides += u32::from(field.tag == tag::SIDE);
+            let is_repeated = match rules {
+                Rules::Level10 => DESCRIBING.contains(&field.tag),
+                Rules::Exact if sides > 1 && OF_A_SIDE.contains(&field.tag) => false,
+                Rules::Exact => {
+                    DESCRIBING.contains(&field.tag) || ALSO_DESCRIBING.contains(&field.tag)
+                }
+            };
+            if is_repeated {
+                description.extend(field.whole.iter().copied().map(char::from));
+                description.push(SOH.into());
+            }
+        }
+        // A venue that requires `OrigClOrdID` in a cancel requires `ClOrdID` in a status request.
+        if rules == Rules::Exact
+            && self.get(tag::ORIG_CL_ORD_ID).is_some()
+            && self.names().0.is_none()
+        {
+            description.push_str(PLACEHOLDER);
         }
         description
     }
@@ -71,7 +94,12 @@ impl<'a> Request<'a> {
 
 impl Register {
     /// The service sends a message that is no cancel.
-    pub(in crate::fix::session) fn enter(&mut self, party: IdentityName, fields: &[u8]) {
+    pub(in crate::fix::session) fn enter(
+        &mut self,
+        party: IdentityName,
+        fields: &[u8],
+        rules: Rules,
+    ) {
         let request = Request::new(fields);
         let one_day = || states_one_day(|tag| request.get(tag));
         match (request.kind(), request.text(tag::CL_ORD_ID)) {
@@ -88,7 +116,7 @@ impl Register {
             }
             (b"D" | b"AB", Some(id)) => {
                 let mut order = Order {
-                    description: request.description(),
+                    description: request.description(rules),
                     is_for_one_day: one_day().unwrap_or(true),
                     ..Order::default()
                 };
@@ -97,7 +125,7 @@ impl Register {
             }
             (b"G" | b"AC", Some(id)) => {
                 // Of the orders with one id, the oldest has it until the venue accepts a later one.
-                let serial = self.named_or_adopted(party, &request)[0];
+                let serial = self.named_or_adopted(party, &request, rules)[0];
                 self.change(party, serial, |order| {
                     order.is_for_one_day &= one_day().unwrap_or(true);
                     order.add_id(id);
@@ -118,6 +146,7 @@ impl Register {
         party: IdentityName,
         fields: &[u8],
         is_awaited: bool,
+        rules: Rules,
         now: Timestamp,
     ) {
         let request = Request::new(fields);
@@ -126,7 +155,7 @@ impl Register {
         }
         let (named, order_id) = request.names();
         let holders = self.orders_with(party, named.as_ref().map(Key::client));
-        let orders = self.named_or_adopted(party, &request);
+        let orders = self.named_or_adopted(party, &request, rules);
         if is_awaited && self.order(party, orders[0]).is_some_and(Order::is_nameless) {
             self.await_unlinked_replacements(party, now);
         }
@@ -153,7 +182,7 @@ impl Register {
                     number: None,
                 });
                 if order.is_adopted {
-                    order.description = request.description();
+                    order.description = request.description(rules);
                 }
                 order.shares_cancel_id |= other.is_some();
                 // The answer to a cancel with a reused id may be about the later order.
@@ -225,12 +254,17 @@ impl Register {
     }
 
     /// The register lacks the orders from before the upgrade, of lists, and of lost entries.
-    fn named_or_adopted(&mut self, party: IdentityName, request: &Request<'_>) -> Vec<u64> {
+    fn named_or_adopted(
+        &mut self,
+        party: IdentityName,
+        request: &Request<'_>,
+        rules: Rules,
+    ) -> Vec<u64> {
         let mut found = self.named(party, request);
         if found.is_empty() || found.len() >= HOLDERS_MAX {
             let (named, order_id) = request.names();
             let id = Id { text: named.unwrap_or_default(), order_id, ..Id::default() };
-            let description = request.description();
+            let description = request.description(rules);
             let order = Order { ids: vec![id], description, is_adopted: true, ..Order::default() };
             found.push(self.add(party, Item::Order(order)));
         }
@@ -277,6 +311,7 @@ impl Register {
         fields: &[u8],
         number: Number,
         is_transient: bool,
+        rules: Rules,
         now: Timestamp,
     ) {
         let request = Request::new(fields);
@@ -290,7 +325,12 @@ impl Register {
             }
             b"F" | b"u" | b"H" => self.change_named(party, &request, |order| {
                 let mut probes = order.probes.iter_mut().filter(|it| is_probe(&request, it));
-                let Some(probe) = probes.find(|it| it.number.is_none()) else { return };
+                let Some(probe) = probes.find(|it| it.number.is_none()) else {
+                    if rules == Rules::Exact && request.kind() == b"H" && !is_transient {
+                        follow_status_request(order, &request, number, now);
+                    }
+                    return;
+                };
                 probe.sent_at = now;
                 probe.number = Some(number);
                 if probe.kind == ProbeKind::Status && !is_transient {
@@ -407,6 +447,26 @@ impl Register {
                 order.ids[at].unanswered_since = (!is_first && !is_void).then_some(now);
                 order.ids[at].is_struck = is_void;
             }
+        });
+    }
+}
+
+/// Lets the answer to the service's own request count. While the order may wait in a risk check, it could
+/// prove nothing.
+fn follow_status_request(order: &mut Order, request: &Request<'_>, number: Number, now: Timestamp) {
+    if order.has_ended() || order.checked_until().is_some_and(|time| now < time) {
+        return;
+    }
+    let names = request.names();
+    // Without a name, the probe would hide that the request has had a placeholder.
+    if order.has_id(names.0.as_ref()) {
+        order.add_probe(Probe {
+            kind: ProbeKind::SharedStatus,
+            own_id: None,
+            named: names.0,
+            order_id: names.1,
+            sent_at: now,
+            number: Some(number),
         });
     }
 }

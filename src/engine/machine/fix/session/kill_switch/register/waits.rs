@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::order::{Id, Order, Probe, ProbeKind, Wait};
+use super::order::{Id, Order, PLACEHOLDER, Probe, ProbeKind, Wait};
 use super::{Item, Key, Register, Shelf, text};
 use crate::fix::value::to_buffer;
 use crate::fix::wire::find_field;
@@ -145,8 +145,9 @@ impl Order {
         let mut requests = Vec::new();
         for Id { text, order_id, .. } in ids {
             let named = Some(text).filter(|text| !text.is_empty());
-            let mut request =
-                Outgoing { bytes: to_buffer(("35=H\x01", &bytes(&self.description)[..])) };
+            let plain = self.description.strip_suffix(PLACEHOLDER).filter(|_| named.is_some());
+            let description = bytes(plain.unwrap_or(&self.description));
+            let mut request = Outgoing { bytes: to_buffer(("35=H\x01", &description[..])) };
             request.field(tag::ORDER_ID, order_id.as_deref().map(bytes).as_deref());
             request.field(tag::CL_ORD_ID, named.as_deref().map(bytes).as_deref());
             // A larger message would roll back the venue's answer that has led here.

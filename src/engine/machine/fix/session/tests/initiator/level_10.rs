@@ -6,15 +6,15 @@ use super::{Command, Line};
 use crate::service::fix_acceptor::Action;
 
 const UNKNOWN: &str = "35=9|11=c|41=X|39=8|434=1|102=1";
-const TOO_LATE: &str = "35=9|11=c|41=X|39=8|434=1|102=0";
+pub(super) const TOO_LATE: &str = "35=9|11=c|41=X|39=8|434=1|102=0";
 
 impl Line {
-    fn rest(&mut self, id: &str, fields: &str) {
+    pub(super) fn rest(&mut self, id: &str, fields: &str) {
         self.send(&[&format!("35=D|11={id}|55=A|54=1{fields}")]);
         self.receive_next(&format!("35=8|11={id}|37=V{id}|150=0|39=0"));
     }
 
-    fn cancel_x(&mut self) {
+    pub(super) fn cancel_x(&mut self) {
         self.tell(&Command::CancelWith("35=F|11=c|41=X|55=A|54=1".into()));
         self.operate(Action::Cancel);
     }

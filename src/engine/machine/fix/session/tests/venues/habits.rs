@@ -88,4 +88,8 @@ habits! {
     command: Operator { Kill = 1, Cancel = 1 }
     /// What happens to the cluster while the firm trades.
     cluster: Cluster { Steady = 22, Restart = 1, Upgrade = 1 }
+    /// How the venue refuses a cancel or a status request for an order that it does not have.
+    unknown_order: UnknownOrder { AsAnyOther = 6, Business = 1, BareBusiness = 1 }
+    /// Whether it refuses a status request with a report while it is in an auction.
+    busy_status: BusyStatus { Answered = 3, Refused = 1 }
 }

@@ -13,13 +13,13 @@ use core::ops::Range;
 use std::collections::BTreeMap;
 
 use self::habits::{
-    Auction, CancelId, Close, Cluster, Firm, Habits, Link, Names, OrderRefusal, QuoteCancel,
-    RefusalStatus, ReplaceRefusal, RiskCheck, Status, Version,
+    Auction, BusyStatus, CancelId, Close, Cluster, Firm, Habits, Link, Names, OrderRefusal,
+    QuoteCancel, RefusalStatus, ReplaceRefusal, RiskCheck, Status, UnknownOrder, Version,
 };
 use self::run::{Outcome, run};
 use crate::service::IdentityName;
 use crate::testing::Rng;
-use quorate_base::frame::levels::{LEVEL_8, LEVEL_9, NEWEST_LEVEL};
+use quorate_base::frame::levels::{LEVEL_8, LEVEL_9, LEVEL_10, NEWEST_LEVEL};
 
 const QUICK_SEEDS: Range<u64> = 0..300;
 
@@ -198,6 +198,8 @@ fn checkers_find_the_faults_of_level_9() {
             cancel_id: CancelId::New,
             reuse: habits::Reuse::Never,
             cluster: Cluster::Steady,
+            unknown_order: UnknownOrder::AsAnyOther,
+            busy_status: BusyStatus::Answered,
             ..draw(seed)
         };
         let fault = |seed, level| {
@@ -207,5 +209,36 @@ fn checkers_find_the_faults_of_level_9() {
         let seed =
             (0..300).find(|&seed| fault(seed, LEVEL_9).is_some_and(|it| it.contains(expected)));
         assert_eq!(seed.map(|seed| fault(seed, NEWEST_LEVEL)), Some(None), "case {index}");
+    }
+}
+
+#[test]
+fn checkers_find_the_faults_of_level_10() {
+    type Narrow = fn(Habits) -> Habits;
+    let busy: Narrow = |it| Habits {
+        auction: Auction::TooLate,
+        refusal_status: RefusalStatus::Request,
+        busy_status: BusyStatus::Refused,
+        ..it
+    };
+    let forgetful: Narrow = |it| Habits {
+        close: Close::Silent,
+        forgets: habits::Forgets::AtOnce,
+        unknown_order: UnknownOrder::Business,
+        ..it
+    };
+    for (expected, firm, narrow) in [
+        ("is live after", Firm::Cancels, busy),
+        ("the router counts", Firm::Router, busy),
+        ("each kill fails", Firm::Cancels, forgetful),
+        ("an order that has ended", Firm::Router, forgetful),
+    ] {
+        let fault = |seed, level| {
+            let habits = narrow(Habits { firm, status: Status::Answered, ..draw(seed) });
+            check_safety_and_progress(habits, &run(seed, habits, level)).err()
+        };
+        let seed =
+            (0..300).find(|&seed| fault(seed, LEVEL_10).is_some_and(|it| it.contains(expected)));
+        assert_eq!(seed.map(|seed| fault(seed, NEWEST_LEVEL)), Some(None), "{expected}");
     }
 }

@@ -18,7 +18,7 @@ use crate::fix::terms::{DialTerms, LineTerms, Terms, VenueTerms};
 use crate::fix::{Application, Sessions};
 use crate::service::fix_acceptor::{Action, Operation, Ticket, Who};
 use crate::testing::{Harness, Rng};
-use quorate_base::frame::levels::{LEVEL_8, LEVEL_9};
+use quorate_base::frame::levels::{LEVEL_8, LEVEL_9, LEVEL_10};
 use quorate_base::types::{Nanos, SessionId, Timestamp};
 
 const LIMIT: u32 = 1000;
@@ -174,7 +174,8 @@ pub(super) fn run(seed: u64, habits: Habits, level: u64) -> Outcome {
         let version = match level {
             LEVEL_8 => 2,
             LEVEL_9 => 3,
-            _ => 4,
+            LEVEL_10 => 4,
+            _ => 5,
         };
         Run::<Router>::new(seed, habits, level, version).finish()
     } else {

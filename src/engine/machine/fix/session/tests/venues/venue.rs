@@ -3,9 +3,10 @@
 use core::fmt::Write;
 
 use super::habits::{
-    Auction, CancelRefusal, Close, Echo, FindsBy, Forgets, Habits, MassAnswer, MassReports,
-    OrderId, OrderRefusal, PendingCancel, QuoteAck, QuoteCancel, Reason, RefusalStatus,
-    ReplaceRefusal, ReplacedId, RiskCheck, Status, TimeInForce, Version,
+    Auction, BusyStatus, CancelRefusal, Close, Echo, FindsBy, Forgets, Habits, MassAnswer,
+    MassReports, OrderId, OrderRefusal, PendingCancel, QuoteAck, QuoteCancel, Reason,
+    RefusalStatus, ReplaceRefusal, ReplacedId, RiskCheck, Status, TimeInForce, UnknownOrder,
+    Version,
 };
 
 pub(super) const SHARES: u64 = 100;
@@ -270,6 +271,17 @@ impl Venue {
         text
     }
 
+    fn unknown_id(&self, request: &str) -> Option<String> {
+        let form = match self.habits.unknown_order {
+            UnknownOrder::AsAnyOther => return None,
+            UnknownOrder::Business => Form::Business,
+            UnknownOrder::BareBusiness => Form::BareBusiness,
+        };
+        let number = get(request, "34").unwrap();
+        let reject = self.refusal(form, request, None, 0).replace("|380=0", "|380=1");
+        Some(if get(&reject, "45").is_some() { reject } else { format!("{reject}|45={number}") })
+    }
+
     fn report(&self, at: usize, event: &str, ids: &str) -> String {
         let order = &self.orders[at];
         let states_quantity = order.status == "3" && self.habits.close == Close::DoneWithQuantity;
@@ -328,7 +340,8 @@ impl Venue {
             CancelRefusal::Business => Form::Business,
             CancelRefusal::BareBusiness => Form::BareBusiness,
         };
-        let mut refusal = self.refusal(form, text, at, reason);
+        let unknown = self.unknown_id(text).filter(|_| found.is_none());
+        let mut refusal = unknown.unwrap_or_else(|| self.refusal(form, text, at, reason));
         if let Some((at, false)) = found {
             refusal = refusal.replace(&format!("|39={}", self.orders[at].status), "|39=4");
         }
@@ -375,6 +388,12 @@ impl Venue {
             return self.say(self.refusal(form, text, None, 0));
         }
         let asked = get(text, "11").unwrap_or("NONE");
+        let event = if self.habits.version == Version::Fix42 { "20=3|150=8" } else { "150=I" };
+        let order_id = get(text, "37").unwrap_or("NONE");
+        let rejected = format!("35=8|37={order_id}|11={asked}|{event}|39=8|55=A|54=1|14=0|151=0");
+        if self.is_in_auction && self.habits.busy_status == BusyStatus::Refused {
+            return self.say(format!("{rejected}|103=0"));
+        }
         let answer = match self.find(text, "11") {
             Some((at, true))
                 if self.orders[at].id().0 != asked && self.habits.echo == Echo::Both =>
@@ -387,11 +406,8 @@ impl Venue {
                 self.report(at, "I", &format!("11={asked}")).replace(&status, "|39=4")
             }
             None => {
-                let event =
-                    if self.habits.version == Version::Fix42 { "20=3|150=8" } else { "150=I" };
                 let reason = if self.habits.reason == Reason::Stated { "|103=5" } else { "" };
-                let order_id = get(text, "37").unwrap_or("NONE");
-                format!("35=8|37={order_id}|11={asked}|{event}|39=8|55=A|54=1|14=0|151=0{reason}")
+                self.unknown_id(text).unwrap_or_else(|| format!("{rejected}{reason}"))
             }
         };
         self.say(answer);
