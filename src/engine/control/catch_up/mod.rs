@@ -9,7 +9,7 @@
 //!
 //! * A log sync before an election. It ends at the position that the source reported in the pre-vote.
 //! * The catch-up of a follower that needs entries that its leader no longer holds in memory. Unlike in Raft
-//!   (§5.3, §7), any node can be the source. The peers that are heard take turns, followers first.
+//!   (§5.3, §7), any node can be the source. The peers that are heard take turns, those of the own site and followers first.
 //!   The node then returns to the leader's stream.
 //!
 //! A follower that is far behind takes these steps:
@@ -50,6 +50,7 @@ pub use self::snapshot::Fetched;
 use self::snapshot::{Fetch, GoneSources};
 use self::sources::Sources;
 use crate::event::{CatchUpFailure, Event};
+use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::limits::{
     LANE_AHEAD_BYTES, LANE_MAILBOX_DEPTH, LANE_PIECE_BYTES, LANE_PIECES_MAX,
 };
@@ -388,8 +389,12 @@ impl CatchUpMachine {
     }
 
     /// Replaces the set of nodes, and forgets their failures.
-    pub fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
-        (self.sources, self.gone) = (Sources::new(own, nodes), GoneSources::default());
+    pub fn set_members(&mut self, own: NodeId, list: &MemberList) {
+        self.sources = Sources::new(own, list.members().map(ListedMember::node));
+        self.gone = GoneSources::default();
+        if let Some(sites) = list.sites() {
+            self.sources.note_sites(|node| sites.of(node) != sites.of(own));
+        }
     }
 
     /// The cluster has a leader again, so the timeouts of earlier log syncs no longer count.

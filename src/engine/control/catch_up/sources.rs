@@ -17,6 +17,7 @@ pub(super) struct Sources {
 struct SourceState {
     node: NodeId,
     is_silent: bool,
+    is_in_other_site: bool,
     has_had_turn: bool,
     /// The last reported failure, so that it is reported once.
     reported: Option<CatchUpFailure>,
@@ -26,8 +27,13 @@ impl Sources {
     pub(super) fn new(own: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let (after, before): (Vec<_>, Vec<_>) =
             nodes.into_iter().filter(|node| *node != own).partition(|node| *node > own);
-        let known =
-            |node| SourceState { node, is_silent: false, has_had_turn: false, reported: None };
+        let known = |node| SourceState {
+            node,
+            is_silent: false,
+            is_in_other_site: false,
+            has_had_turn: false,
+            reported: None,
+        };
         Self { nodes: after.into_iter().chain(before).map(known).collect(), listens_since: None }
     }
 
@@ -46,11 +52,24 @@ impl Sources {
         }
     }
 
-    /// The peer whose turn it is. The leader follows the other heard peers, because it is the busiest.
+    pub(super) fn note_sites(&mut self, is_in_other_site: impl Fn(NodeId) -> bool) {
+        for known in &mut self.nodes {
+            known.is_in_other_site = is_in_other_site(known.node);
+        }
+    }
+
+    /// The peer whose turn it is. This node's own site comes first, because the link to another may be slow.
+    /// The leader follows the other heard peers of its site, because it is the busiest.
     /// Silent peers end the round, because a firewall may block only their control port.
     pub(super) fn next(&self, leader: NodeId) -> Option<NodeId> {
         let waiting = self.nodes.iter().filter(|known| !known.has_had_turn);
-        Some(waiting.min_by_key(|known| (known.is_silent, known.node == leader))?.node)
+        Some(
+            waiting
+                .min_by_key(|known| {
+                    (known.is_silent, known.is_in_other_site, known.node == leader)
+                })?
+                .node,
+        )
     }
 
     /// Records a successful transfer.
@@ -110,6 +129,16 @@ mod tests {
         sources.note_presence(Nanos(LISTEN_NS), |_| true);
         assert_eq!(round(&mut sources), [3, 0, 2]);
         assert_eq!(Sources::new(NodeId(0), [NodeId(0)]).next(NodeId(2)), None);
+    }
+
+    #[test]
+    fn heard_peers_of_the_own_site_come_first_even_if_one_leads() {
+        let mut sources = Sources::new(NodeId(1), (0..4).map(NodeId));
+        sources.note_sites(|node| node.0 == 3);
+        sources.note_presence(Nanos(0), |_| true);
+        assert_eq!(round(&mut sources), [0, 2, 3]);
+        sources.note_presence(Nanos(LISTEN_NS), |node| node.0 != 0);
+        assert_eq!(round(&mut sources), [2, 3, 0]);
     }
 
     #[test]

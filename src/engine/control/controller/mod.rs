@@ -201,7 +201,8 @@ impl Controller {
     pub fn new(now: Nanos, settings: ControllerSettings, shared: Shared) -> Self {
         let ElectionSettings { node: own, leader_timeout_ns, seed, mutants, .. } =
             settings.election;
-        let nodes = settings.members.list().members().map(ListedMember::node);
+        let mut catch_up = CatchUpMachine::new(seed, own, []);
+        catch_up.set_members(own, settings.members.list());
         let mut version_reports = VersionReports::default();
         version_reports.hear(own, Some(settings.service_versions));
         let is_suspect = settings.election.standing == VoterStatus::Clean
@@ -213,7 +214,7 @@ impl Controller {
             shared,
             now,
             election,
-            catch_up: CatchUpMachine::new(seed, own, nodes),
+            catch_up,
             catch_up_rates: RateWatch::default(),
             addresses: Addresses::new(settings.members.list()),
             members: settings.members,
@@ -340,7 +341,7 @@ impl Controller {
         self.members.adopt(list);
         let list = self.members.list();
         self.addresses.adopt(list);
-        self.catch_up.set_nodes(self.own, list.members().map(ListedMember::node));
+        self.catch_up.set_members(self.own, list);
         if self.members.is_logged() {
             self.validator.set_constants(self.validator.constants().listed_by_log());
         }

@@ -191,7 +191,7 @@ catalogue! {
         "Check the named node and retry.",
     1126 CATCH_UP_TOO_SLOW Warning
         "For 30 seconds, the log has grown faster than this node has fetched it. The event gives both rates. Repeated every minute."
-        "Give the node a faster link or disk, or lower the load. It catches up as soon as it receives more than the log grows.",
+        "If the link is idle, its losses limit TCP: set `net.ipv4.tcp_congestion_control` to `bbr` on the other hosts. Otherwise, give the node a faster link or disk, or lower the load. It catches up as soon as it receives more than the log grows.",
     1130 SNAPSHOT_TAKEN Info "A snapshot was taken." "",
     1131 SNAPSHOT_UNUSABLE Warning
         "A snapshot is unusable."
