@@ -268,7 +268,7 @@ def tables(programs: Path) -> dict[str, str]:
     runs = read_runs()
     stages = runs["suite"]["runs"]["stages"]["result"]["stages_us"]["commit"]
     rate = rounded(runs["suite"]["runs"]["disk-rate"]["result"]["cases"][0]["per_second"])
-    on_disk = f"With `disk/memory` a commit also waits for the leader's `fdatasync`, and the rate of commands is then {rate}.\n"
+    on_disk = f"With `disk/memory` a commit also waits for the leader's `fdatasync`, and the command rate is then {rate}.\n"
     loads = {"1,000 sessions": runs["sessions"]["cases"][0], "`payments`": runs["payments"]["loads"][0]["service"]}
     overload = [runs["overload"]["without_deadline"], runs["overload"]["with_deadline"]]
     commands = "".join(f"{command}\n" for run in runs.values() for command in run["commands"])
