@@ -87,7 +87,7 @@ pub(crate) struct CapacityArgs {
     /// Carry all sessions on one gateway channel instead of a socket each
     #[arg(long)]
     gateway: bool,
-    /// Give the sessions a credential, with which each datagram is authenticated a second time
+    /// Give the sessions a credential, whose own key protects their datagrams
     #[arg(long)]
     credential: bool,
     /// Retain this many MiB of log, and take a snapshot after as many; each round must then include both

@@ -210,10 +210,14 @@ pub(crate) fn connect(
     in_flight: usize,
     credential: Option<&Credential>,
 ) -> Result<Client<UdpNetwork>, Failure> {
-    let options = ConnectOptions {
+    let mut options = ConnectOptions {
         in_flight_max: in_flight,
         ..ConnectOptions::of(settings, "quorate-bench")
     };
+    // As with the files of `config client --identity`.
+    if credential.is_some_and(|it| it.keyring().is_some()) {
+        options.keys = None;
+    }
     let mut session = UdpClient::new(options).map_err(|error| failed(error.to_string()))?;
     session.configure(settings);
     session.set_shared_memory(false);
