@@ -264,6 +264,10 @@ fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     // The leader dies with one of them under way, and the next one knows whether that was done.
     site.group.kill(lead);
     let other = (lead + 1) % 3;
+    site.group.wait_until("both follow a new leader", |statuses| {
+        let is_current = |it: &Value| it["stale"].is_null() && it["leader"] != lead;
+        statuses.iter().all(is_current)
+    });
     let show = |id: &str| site.done(other, &["module", "show", id]);
     // The changes take one commit each, so the deadline applies to a portion and not to all of them.
     for mark in (0..taken as u64).step_by(50) {

@@ -25,7 +25,7 @@ use serde_json::{Map, Value, json};
 
 use super::openings::{openings, write_openings};
 use super::requests::{self, ModuleCommand, print_modules};
-use crate::currency::unless_stale;
+use crate::currency::{await_leader, unless_stale};
 use crate::failure::{Failure, Outcome, with_output};
 
 /// The longest settings file, with its indentation, bytes.
@@ -372,6 +372,16 @@ pub(crate) fn run(args: &Args) -> Outcome {
     };
     let caller = target.locations(Duration::from_secs(wait_s));
     let location = LocationFields::KIND;
+    let shows = matches!(
+        args.act,
+        LocationAct::List
+            | LocationAct::One(Act::Show { .. })
+            | LocationAct::System(Act::Show { .. })
+            | LocationAct::Module(Act::Show { .. })
+    );
+    if shows {
+        await_leader(target.admin());
+    }
     let told = match &args.act {
         LocationAct::List => caller.locations(""),
         LocationAct::One(Act::Show { id }) if !args.json => find_with_link(&caller, id),
@@ -401,13 +411,6 @@ pub(crate) fn run(args: &Args) -> Outcome {
         LocationAct::System(one) => act(&caller, one),
         LocationAct::Module(one) => act(&caller, one),
     };
-    let shows = matches!(
-        args.act,
-        LocationAct::List
-            | LocationAct::One(Act::Show { .. })
-            | LocationAct::System(Act::Show { .. })
-            | LocationAct::Module(Act::Show { .. })
-    );
     let code = match told {
         Ok(told) => with_output(|out| {
             match &told {

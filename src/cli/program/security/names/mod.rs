@@ -21,7 +21,7 @@ use quorate_sdk::config::units;
 use serde_json::json;
 
 use self::table::NameTable;
-use crate::currency::unless_stale;
+use crate::currency::{await_leader, unless_stale};
 use crate::failure::{Failure, Outcome, print_line};
 use quorate_data::node::admin::Admin;
 
@@ -105,6 +105,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let leader = NameTable::new(&deadline, Route::Leader);
     match &args.action {
         Action::List { identity, json } => {
+            await_leader(Admin(&*deadline));
             let code = print(&NameTable::new(&deadline, Route::Direct).list(*identity)?, *json);
             unless_stale(Admin(&*deadline), code)
         }
