@@ -223,7 +223,7 @@ fn setting_disk_stall_ms() {
     let sequence = ask(&group.nodes[rest[0]]);
     assert!(sequence > last, "it was acknowledged by a group that went on");
     wait_told(&group.nodes[leader], 1165);
-    assert!(group.leader().is_some_and(|now| now != leader));
+    wait("another node leads", || rest.iter().any(|node| group.leader() == Some(*node)));
     group.disks[leader].stands_still.store(false, Ordering::Release);
     wait_told(&group.nodes[leader], 1164);
     let sequence = ask(&group.nodes[leader]);
@@ -235,7 +235,8 @@ fn setting_disk_stall_ms() {
 
 #[test]
 fn a_sync_that_fails_is_final_and_the_client_that_waits_is_told_at_once() {
-    let mut group = Group::start("fails", 3, &[]);
+    // Followers that sync could commit the command before the leader's sync has failed.
+    let mut group = Group::start("fails", 3, &[("group.durability.follower", "memory")]);
     let first = group.nodes[0].execute(b"a command", PATIENCE).unwrap().sequence;
     let leader = group.leader().unwrap();
     // It is with the leader: without a word of it only its own time-out would send it elsewhere.

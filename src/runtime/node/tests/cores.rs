@@ -73,10 +73,19 @@ fn commits(set: &[Pair<'_>], stalled: &[usize]) -> bool {
 }
 
 #[test]
-fn default_commit_waits_for_the_disks_of_the_leader_and_a_follower() {
-    assert!(!commits(&[], &[0]));
+fn default_commit_waits_for_the_disks_of_any_majority() {
+    assert!(!commits(&[], &[0]), "the leader syncs its own term start");
     assert!(!commits(&[], &[1, 2]));
     assert!(commits(&[], &[1]));
+    for (stalled, commits) in [(&[0][..], true), (&[0, 1], false)] {
+        let mut world = group(&[]);
+        let before = world.commit();
+        for node in stalled {
+            world.nodes[*node].stalled = true;
+        }
+        world.append(4, 10);
+        assert_eq!(world.run(5000, |world| world.commit() > before), commits, "{stalled:?}");
+    }
 }
 
 #[test]
