@@ -73,12 +73,16 @@ fn commits(set: &[Pair<'_>], stalled: &[usize]) -> bool {
 }
 
 #[test]
-fn default_commit_waits_for_the_disks_of_any_majority() {
-    assert!(!commits(&[], &[0]), "the leader syncs its own term start");
+fn term_start_waits_for_the_disks_of_the_leader_and_a_follower() {
+    assert!(!commits(&[], &[0]));
     assert!(!commits(&[], &[1, 2]));
     assert!(commits(&[], &[1]));
+}
+
+#[test]
+fn commit_waits_for_the_disks_of_any_majority() {
     for (stalled, commits) in [(&[0][..], true), (&[0, 1], false)] {
-        let mut world = group(&[]);
+        let mut world = group(&[("group.durability.follower", "disk")]);
         let before = world.commit();
         for node in stalled {
             world.nodes[*node].stalled = true;
