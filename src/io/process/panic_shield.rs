@@ -9,15 +9,20 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
 use std::sync::Once;
+use std::time::Duration;
 use std::{fmt, io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use quorate_base::frame::panic_text::message_of;
 
+use super::fork_server::ForkServer;
+
 /// The longest panic message that is kept, in characters.
 const MESSAGE_CHARS_MAX: usize = 1000;
 /// The most workers that one shield leaves parked. The next panic aborts the process.
 const PARKED_MAX: usize = 1000;
+/// How long a copy of the process may take to run a probe.
+const PROBE_TIME: Duration = Duration::from_secs(5);
 
 type Work<'a> = &'a mut (dyn FnMut() + Send);
 
@@ -44,6 +49,7 @@ impl fmt::Display for Panic {
 
 thread_local! {
     static CATCHING: Cell<bool> = const { Cell::new(false) };
+    static IS_PROBE: Cell<bool> = const { Cell::new(false) };
     static CAUGHT: Cell<Option<Panic>> = const { Cell::new(None) };
     static WORKER: RefCell<Option<Worker>> = const { RefCell::new(None) };
 }
@@ -84,6 +90,25 @@ impl Shield {
         let result = jobs.send(work).ok().and_then(|()| results.recv().ok());
         result.expect("a worker runs until its shield is dropped")
     }
+}
+
+/// Whether `probe`, which is expected to panic and has no effects, returns. False if it cannot be run.
+///
+/// A parked worker would hold the lock of the panic hook, and so block every later `set_hook`.
+/// With `panic = "abort"`, the probe therefore runs in a copy of the process.
+#[must_use]
+pub fn returns(probe: &(dyn Fn() + Sync)) -> bool {
+    install_hook();
+    if cfg!(panic = "abort") { returns_in_a_copy(probe) } else { catch(&mut || probe()).is_ok() }
+}
+
+fn returns_in_a_copy(probe: &(dyn Fn() + Sync)) -> bool {
+    let server = ForkServer::start(&|_, _| {
+        IS_PROBE.set(true);
+        probe();
+        Vec::new()
+    });
+    server.and_then(|server| server.call(&[], PROBE_TIME)).is_ok()
 }
 
 fn catch(work: Work<'_>) -> Result<(), Panic> {
@@ -128,6 +153,10 @@ pub fn install_hook() {
 
 /// The panic hook must call this first. Returns whether a shield will catch the panic.
 pub fn intercept(info: &PanicHookInfo<'_>) -> bool {
+    if IS_PROBE.get() {
+        // SAFETY: takes only a number. It ends a copy of the process, which an abort would dump.
+        unsafe { libc::_exit(1) }
+    }
     let describe = || Panic::new(info.payload(), info.location());
     if let Ok(Some(worker)) = WORKER.try_with(RefCell::take)
         && worker.parked < PARKED_MAX
@@ -147,6 +176,14 @@ pub fn intercept(info: &PanicHookInfo<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn probe_in_a_copy_leaves_the_panic_hook_unlocked() {
+        install_hook();
+        assert!(returns_in_a_copy(&|| {}));
+        assert!(!returns_in_a_copy(&|| panic!("as expected")));
+        panic::set_hook(panic::take_hook());
+    }
 
     #[test]
     fn worker_contains_panics_in_a_process_that_aborts_after_its_hook() {

@@ -8,7 +8,7 @@ use quorate_admin::telemetry::event_sink::EventSink;
 use quorate_base::frame::levels::Capability;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::SharedWords;
-use quorate_io::process::panic_shield::{Shield, install_hook};
+use quorate_io::process::panic_shield;
 use quorate_machine::service::Service;
 use quorate_machine::service::schema::unreadable_types;
 use quorate_machine::service::schema::{BuildSchema, schema_of};
@@ -25,10 +25,7 @@ pub fn wraps_in_silence(service: &impl Service) -> bool {
     let Some(probe) = schema_of(service).and_then(BuildSchema::overflow_probe) else {
         return false;
     };
-    install_hook();
-    Shield::new().is_ok_and(|mut shield| {
-        shield.run(&mut || _ = black_box(probe(black_box(u8::MAX)))).is_ok()
-    })
+    panic_shield::returns(&|| _ = black_box(probe(black_box(u8::MAX))))
 }
 
 fn incomplete_text(places: &[String]) -> Option<&'static str> {
