@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use quorate::cli::launcher::{self, Process};
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
@@ -334,6 +334,11 @@ impl Group {
 
     /// Starts a node with `command`, which runs some build of `quorate` and has no subcommand yet.
     pub(crate) fn start_node_as(&mut self, node: usize, mut command: Command, set: &[&str]) {
+        // A wiped node takes its incarnation from the clock's second, and must not get its last one again.
+        if self.stderr_file(node).exists() && !self.data(node).join("node.state").exists() {
+            let passed = SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_nanos();
+            std::thread::sleep(Duration::from_nanos(1_000_000_000 - u64::from(passed)));
+        }
         let log = File::options().create(true).append(true).open(self.stderr_file(node)).unwrap();
         let Node { file, process, .. } = &mut self.nodes[node];
         assert!(process.id().is_none(), "node {node} runs already");
