@@ -262,3 +262,43 @@ fn node_that_is_not_listed_gets_its_answer() {
     assert!(pair.watch(1).admits(NodeId(0), &VOTE_REQUEST));
     assert_eq!(pair.watch(0).answer_stranger(&answer), None);
 }
+
+#[test]
+fn idle_member_reports_once_a_second_and_asks_nothing() {
+    let mut pair = Pair::running();
+    pair.run(1000);
+    let own = pair.own(0);
+    let since = pair.now;
+    let reports: Vec<_> = (1..=300)
+        .flat_map(|step| {
+            let now = since.plus(step * 10 * Nanos::MILLISECOND);
+            pair.watch(0).tick(now, own, [NodeId(1)].into_iter(), &mut Outputs::default())
+        })
+        .collect();
+    assert_eq!(reports.len(), 3);
+    assert!(reports.iter().all(|(_, report)| !report.asks));
+}
+
+#[test]
+fn stop_waits_for_a_member_that_runs_until_that_has_written() {
+    let mut pair = Pair::running();
+    let now = pair.now;
+    pair.watch(0).leave(now);
+    assert!(!pair.watch(0).may_leave(now));
+    let own = pair.own(0);
+    let reports = pair.watch(0).tick(now, own, [NodeId(1)].into_iter(), &mut Outputs::default());
+    pair.deliver(1, &reports[0].1);
+    assert!(!pair.watch(0).may_leave(now), "the member has answered, but not written");
+    pair.run(50);
+    assert!(pair.watch(0).may_leave(now));
+}
+
+#[test]
+fn stop_does_not_wait_for_a_silent_member() {
+    let mut pair = Pair::running();
+    pair.watches[1] = None;
+    pair.run(3000);
+    let now = pair.now;
+    pair.watch(0).leave(now);
+    assert!(pair.watch(0).may_leave(now));
+}
