@@ -28,6 +28,7 @@ use quorate_journal::space::{Limit, is_full};
 use quorate_journal::state::recorded_end::newest_snapshot;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
+use quorate_replica::maintenance::restore::list_location_revocations;
 use quorate_runtime::node::check_service;
 use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::state_limits;
@@ -70,7 +71,7 @@ pub struct SourceFlags {
     #[arg(value_name = "ID", value_parser = identity)]
     #[allow(clippy::option_option)] // a flag with an optional value
     pub(super) as_new_group: Option<Option<GroupId>>,
-    /// Repeat the later revocations of credentials and grants before any client can connect [default: true]
+    /// Repeat the later revocations of credentials, grants and access to locations before any client can connect [default: true]
     #[arg(long, requires = "from", value_name = "BOOL")]
     #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
     keep_revocations: Option<bool>,
@@ -211,6 +212,7 @@ impl Job<'_> {
             }
         })?;
         self.check_fit(&from, Some(plan.contents.service_version))?;
+        list_location_revocations(&mut plan).map_err(|error| Failure::file(self.from, error))?;
         // A node that rejoins gets the revocations from the cluster.
         if self.source.keep_revocations.unwrap_or_else(|| self.recovers())
             && !plan.keep_revocations()

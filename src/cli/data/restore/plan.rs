@@ -94,7 +94,7 @@ pub(crate) fn print(
         )?;
     }
     if undone.decisions.listed.iter().any(|it| it.kind == "revocation") {
-        row("hint", "those credentials and grants are valid again".to_owned())?;
+        row("hint", "those credentials and rights are valid again".to_owned())?;
     }
     if let Some(members) = &undone.members {
         let then = describe_members(&contents.members.unwrap_or_default().1);

@@ -6,6 +6,7 @@ pub mod output_start;
 pub mod progress;
 pub mod recorder;
 pub(super) mod replay;
+pub mod restore;
 #[cfg(test)]
 mod restore_tests;
 pub mod retainer;

@@ -2,6 +2,7 @@
 
 use zerocopy::{FromZeros, IntoBytes};
 
+use super::restore::list_location_revocations;
 use crate::{Place, ReplayLog};
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::GroupControl;
@@ -12,6 +13,9 @@ use quorate_base::frame::identities::{Action, Change};
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5_MARKER};
 use quorate_base::frame::lineage::TermRecord;
+use quorate_base::frame::locations::{
+    Body, ClientsRecord, LocationRecord, Ordered, Record, RecordId, RecordKind, SecretRecord, Text,
+};
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::frame::output::LevelRecord;
@@ -280,6 +284,10 @@ fn write(plan: &Plan<'_, MemoryDisk>, to: &MemoryDisk) -> Result<Predecessor, Ba
 
 /// Recovers a restored directory as a node does, and returns its state hash after entry `last`.
 fn hash_of(disk: &MemoryDisk, group: GroupId, end: Predecessor, last: u64) -> u64 {
+    state_of(disk, group, end, last).state_hash()
+}
+
+fn state_of(disk: &MemoryDisk, group: GroupId, end: Predecessor, last: u64) -> State<Echo> {
     let mut settings = RecoverySettings::new(group, NodeId(0), SEGMENT);
     settings.known_names = vec!["snapshots/".to_owned(), LEVEL_5_MARKER.to_owned()];
     settings.hot_bytes = SEGMENT;
@@ -299,7 +307,7 @@ fn hash_of(disk: &MemoryDisk, group: GroupId, end: Predecessor, last: u64) -> u6
         at = log.apply(at, end.position, 1, &mut state).unwrap();
     }
     assert_eq!(state.sequence().0, last);
-    state.state_hash()
+    state
 }
 
 /// Restores a plan, and checks that the result is `history` up to entry `last`.
@@ -650,6 +658,126 @@ fn plan_lists_the_decisions_after_the_point_even_beyond_a_gap() {
     }
     let sources = [history.source("archive", 0..5)];
     assert!(undone(&plan(&backup, &sources, Target::End, GROUP).unwrap()).is_empty());
+}
+
+fn id(text: &str) -> RecordId {
+    Text::new(text).unwrap()
+}
+
+fn location(name: &str, secret: u8, admins: &[&str]) -> LocationRecord {
+    let mut location = LocationRecord::new_zeroed();
+    location.name = Text::new(name).unwrap();
+    location.verifier = [secret; 32];
+    location.admins.iter_mut().zip(admins).for_each(|(place, admin)| *place = id(admin));
+    location
+}
+
+fn revoked(names: &[impl AsRef<str>]) -> ClientsRecord {
+    let mut clients = ClientsRecord::new_zeroed();
+    clients.revoked.iter_mut().zip(names).for_each(|(place, name)| *place = id(name.as_ref()));
+    clients
+}
+
+impl History {
+    /// Writes a record of a location, or removes it.
+    fn record(&mut self, kind: RecordKind, location: &str, body: Option<Body<'_>>) {
+        let now = self.state.locations().find(kind, &id(location));
+        let after = now.map_or(Sequence(0), |kept| kept.sequence);
+        let ordered = Ordered { after, order: self.last(), by: Who::new(b"olga") };
+        let record = match body {
+            Some(body) => Record::new(id(location), ordered, &body),
+            None => Record::removal(kind, id(location), ordered),
+        };
+        let record = record.unwrap();
+        self.state.locations().judge(&record).unwrap();
+        self.append(Kind::Location, 1, record.payload(), None);
+    }
+
+    fn set_location(&mut self, id: &str, location: &LocationRecord) {
+        self.record(RecordKind::Location, id, Some(Body::Location(location)));
+    }
+
+    fn set_revoked(&mut self, location: &str, names: &[impl AsRef<str>]) {
+        self.record(RecordKind::Clients, location, Some(Body::Clients(&revoked(names))));
+    }
+}
+
+/// The state after all entries of a restore that keeps revocations, and what its plan repeats.
+fn with_revocations(mut plan: Plan<'_, MemoryDisk>) -> (State<Echo>, Vec<String>) {
+    list_location_revocations(&mut plan).unwrap();
+    assert!(plan.keep_revocations());
+    let to = MemoryDisk::new();
+    let end = write(&plan, &to).unwrap();
+    let state = state_of(&to, plan.restoring.group, end, end.sequence.0);
+    (state, plan.undone.repeated.into_iter().map(|it| it.what).collect())
+}
+
+fn body_of<'a>(state: &'a State<Echo>, kind: RecordKind, location: &str) -> Option<Body<'a>> {
+    state.locations().find(kind, &id(location))?.record.body()
+}
+
+#[test]
+fn rights_that_locations_lost_after_the_point_stay_away_and_other_changes_are_undone() {
+    let mut history = History::new(1);
+    history.set_location("london", &location("London", 1, &["ann", "bob", "@desk"]));
+    history.set_location("paris", &location("Paris", 2, &["ann"]));
+    history.set_location("rome", &location("Rome", 3, &["ann"]));
+    history.fill_to(SEGMENT + 9000);
+    // The state at the point comes from this snapshot and from the log after it.
+    history.snapshot();
+    history.set_revoked("london", &["early"]);
+    let next = SecretRecord { verifier: [4; 32] };
+    history.record(RecordKind::Secret, "rome", Some(Body::Secret(&next)));
+    history.commit();
+    let backup = history.backup();
+    let point = history.last();
+    history.fill_to(2 * SEGMENT + 100);
+    history.set_revoked("london", &["early", "mallory"]);
+    history.fill_to(3 * SEGMENT + 100);
+    history.set_revoked("london", &["mallory", "eve"]);
+    history.set_location("london", &location("Renamed", 5, &["ann", "@desk", "new"]));
+    history.set_location("london", &location("Renamed", 6, &["bob", "ann", "@desk"]));
+    history.record(RecordKind::Location, "paris", None);
+    history.record(RecordKind::Secret, "rome", None);
+    history.set_revoked("rome", &["first"]);
+    history.set_location("oslo", &location("Oslo", 7, &[]));
+    history.set_revoked("oslo", &["other"]);
+    history.commit();
+    // The second history lacks the segment in which mallory was revoked.
+    for (segments, group) in [(&[1, 2, 3][..], GROUP), (&[1, 3], NEW_GROUP)] {
+        let sources = [history.source("node", segments.iter().copied())];
+        let (state, repeated) =
+            with_revocations(plan(&backup, &sources, entry(point), group).unwrap());
+        for (place, expected) in [
+            ("london", Body::Location(&location("London", 6, &["ann", "@desk"]))),
+            ("paris", Body::Location(&location("Paris", 0, &[]))),
+            ("rome", Body::Location(&location("Rome", 3, &["ann"]))),
+        ] {
+            assert_eq!(body_of(&state, RecordKind::Location, place), Some(expected));
+        }
+        for (place, names) in [("london", &["mallory", "eve", "early"][..]), ("rome", &["first"])] {
+            let found = body_of(&state, RecordKind::Clients, place);
+            assert_eq!(found, Some(Body::Clients(&revoked(names))));
+        }
+        assert_eq!(state.locations().all().count(), 5, "no next secret, and nothing of oslo");
+        assert!(repeated.contains(&"the removal of the admin bob of location london".to_owned()));
+        assert_eq!(repeated.len(), 9, "{repeated:#?}");
+    }
+}
+
+#[test]
+fn newest_revoked_clients_stay_revoked_if_not_all_fit() {
+    let names = |prefix: &str| (0..20).map(|n| format!("{prefix}{n}")).collect::<Vec<_>>();
+    let (mut history, backup) = three_segments();
+    history.set_location("london", &location("London", 1, &[]));
+    history.set_revoked("london", &names("old"));
+    let point = history.last();
+    history.set_revoked("london", &names("new"));
+    history.commit();
+    let sources = [history.source("node", 0..3)];
+    let (state, _) = with_revocations(plan(&backup, &sources, entry(point), GROUP).unwrap());
+    let expected = revoked(&[names("new"), names("old")].concat());
+    assert_eq!(body_of(&state, RecordKind::Clients, "london"), Some(Body::Clients(&expected)));
 }
 
 #[test]

@@ -22,6 +22,7 @@ const OF_A_KIND_MAX: usize = 100;
 /// A restore repeats revocations, so it keeps all of them up to this many decisions.
 const WITH_REVOCATIONS_MAX: usize = 1 << 20;
 pub(super) const REVOCATION: &str = "revocation";
+pub(super) const LOCATION: &str = "location";
 const GENERATION: &str = "generation";
 
 /// An operator's decision, such as a revocation.
@@ -34,14 +35,21 @@ pub struct Decision {
     pub what: String,
     /// The operator, or empty.
     pub by: String,
-    /// The entry's payload, if it takes a right away from a client.
-    pub(super) revocation: Option<Vec<u8>>,
+    /// The entry that repeats a revocation. Of several in one location record, only one has it.
+    pub(super) repeat: Option<Repeat>,
+}
+
+/// The payload of an entry that takes rights away.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Repeat {
+    Identity(Vec<u8>),
+    Location(Vec<u8>),
 }
 
 impl Decision {
     pub(super) fn new(sequence: Sequence, kind: &'static str, what: &str, by: Who) -> Self {
         let [what, by] = [what.as_bytes(), by.bytes()].map(|text| escape::text(text).into_owned());
-        Self { sequence, kind, what, by, revocation: None }
+        Self { sequence, kind, what, by, repeat: None }
     }
 
     /// `sequence` is the first entry of the generation that is at hand.
@@ -56,8 +64,8 @@ impl Decision {
             Some(Kind::Location) => location(found.payload)?,
             _ => return None,
         };
-        let revocation = (kind == REVOCATION).then(|| found.payload.to_vec());
-        Some(Self { revocation, ..Self::new(found.header.sequence(), kind, &what, by) })
+        let repeat = (kind == REVOCATION).then(|| Repeat::Identity(found.payload.to_vec()));
+        Some(Self { repeat, ..Self::new(found.header.sequence(), kind, &what, by) })
     }
 }
 
@@ -115,7 +123,7 @@ fn location(payload: &[u8]) -> Option<(&'static str, String, Who)> {
     let record = Record::read(payload).ok().filter(|record| !record.by().bytes().is_empty())?;
     let change = if record.head().removes == 0 { "a change" } else { "the removal" };
     let (kind, id) = (record.kind()?.name(), record.head().id.as_str());
-    Some(("location", format!("{change} of the {kind} record {id}"), record.by()))
+    Some((LOCATION, format!("{change} of the {kind} record {id}"), record.by()))
 }
 
 /// A bounded set of decisions, in log order.

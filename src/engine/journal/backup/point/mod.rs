@@ -2,7 +2,8 @@
 //! directories.
 //!
 //! `sources` joins the segments into one log. [`Plan::make`] finds the last entry to keep, and only
-//! reads. `undone` finds what that loses. [`Plan::restore`] then writes the log up to that entry, as any other restore would.
+//! reads. `undone` finds what that loses, and `locations` the rights that it must not give back.
+//! [`Plan::restore`] then writes the log up to that entry, as any other restore would.
 //!
 //! # Invariants
 //!
@@ -14,6 +15,7 @@
 
 mod clock;
 mod decisions;
+mod locations;
 mod sources;
 mod undone;
 mod write;
@@ -21,6 +23,7 @@ mod write;
 use std::io::{self, Read};
 
 use self::clock::ClockWatch;
+use self::decisions::REVOCATION;
 use self::undone::{Kept, Trace};
 use super::restore::{Restoring, verify_for};
 use super::{BackupError, Flaw, Manifest, failed};
@@ -193,13 +196,13 @@ impl<'a, D: Disk> Plan<'a, D> {
             || !self.undone.repeated.is_empty()
     }
 
-    /// Makes the restore append the listed revocations. Each names its credential, so it has no
-    /// effect on any other. Returns false if there are more than are listed.
+    /// Makes the restore append the listed revocations. Each names its credential or record, so it
+    /// has no effect on any other. Returns false if there are more than are listed.
     pub fn keep_revocations(&mut self) -> bool {
         let Undone { decisions, repeated, .. } = &mut self.undone;
-        repeated.extend(decisions.listed.iter().filter(|it| it.revocation.is_some()).cloned());
-        decisions.listed.retain(|it| it.revocation.is_none());
-        !decisions.omitted.contains(decisions::REVOCATION)
+        repeated.extend(decisions.listed.iter().filter(|it| it.kind == REVOCATION).cloned());
+        decisions.listed.retain(|it| it.kind != REVOCATION);
+        !decisions.omitted.contains(REVOCATION)
     }
 }
 

@@ -8,6 +8,7 @@ use core::fmt;
 use zerocopy::FromBytes;
 
 use super::decisions::{Decision, Decisions};
+use super::locations::LaterRecords;
 use super::sources::last_shared_in;
 use super::{Contents, Entry, JoinedLog, Source};
 use crate::backup::{BackupError, Manifest, failed};
@@ -41,6 +42,7 @@ pub struct Undone {
     pub members: Option<MemberList>,
     /// The newest log ends with the entry of a cluster stop.
     pub ends_with_stop: bool,
+    pub(super) locations: LaterRecords,
 }
 
 /// The end of a directory's log.
@@ -91,6 +93,7 @@ pub(super) struct Trace {
     pub(super) members: Option<(Sequence, MemberList)>,
     /// Those in the entries that the restore does not keep.
     decisions: Decisions,
+    locations: LaterRecords,
     /// The generation of the last of those entries.
     dropped_in: Option<Generation>,
     /// After this entry, the log differs from the kept one.
@@ -124,6 +127,7 @@ impl Trace {
         if let Some(decision) = Decision::read(found) {
             self.decisions.add(decision);
         }
+        self.locations.add(found, self.generation);
     }
 
     #[allow(clippy::large_types_passed_by_value)] // it is stored
@@ -174,11 +178,13 @@ impl<D: Disk> Kept<'_, '_, D> {
         }
         let (fallback, mut now) = (joined.members, Trace::default());
         undone.decisions = joined.decisions;
+        undone.locations = joined.locations;
         now.add_members(fallback.filter(|_| joined.generation == generation));
         // What a discarded history has decided was undone before.
         for (_, trace) in traces.into_iter().filter(|(_, trace)| trace.generation == generation) {
             now.add_members(trace.members);
             undone.decisions.merge(trace.decisions);
+            undone.locations.merge(trace.locations);
         }
         let (_, then) = self.contents.members.unwrap_or_default();
         undone.members = now.members.or(fallback).map(|(_, list)| list).filter(|now| *now != then);

@@ -4,6 +4,7 @@ use std::io;
 
 use zerocopy::IntoBytes;
 
+use super::decisions::Repeat;
 use super::{Contents, Plan};
 use crate::backup::restore::{Work, checksum_of, prepare};
 use crate::backup::{BackupError, Manifest, Pace, Restored, failed};
@@ -48,8 +49,11 @@ impl<D: Disk> Plan<'_, D> {
         for record in &self.contents.skips {
             tail.append_skip(record).map_err(failed("appending", "a skip record"))?;
         }
-        for record in self.undone.repeated.iter().filter_map(|it| it.revocation.as_ref()) {
-            let appended = tail.append_revocation(record, self.contents.level);
+        for repeat in self.undone.repeated.iter().filter_map(|it| it.repeat.as_ref()) {
+            let appended = match repeat {
+                Repeat::Identity(record) => tail.append_revocation(record, self.contents.level),
+                Repeat::Location(record) => tail.append_entry(Kind::Location, record),
+            };
             appended.map_err(failed("appending", "a revocation"))?;
         }
         if let Some(members) = &self.undone.members {
