@@ -3,6 +3,9 @@
 //! Every encrypted datagram says which cipher its sender computes fastest. A peer gets AES-256-GCM in the long
 //! envelope until it has offered AEGIS, so the programs of earlier releases never get anything else.
 
+#[cfg(test)]
+mod tests;
+
 use core::net::{IpAddr, SocketAddr};
 
 use socket2::SockAddr;

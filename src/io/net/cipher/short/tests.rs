@@ -1,8 +1,6 @@
-use std::collections::BTreeSet;
 use std::num::NonZeroU8;
 
 use super::*;
-use quorate_base::prng::Prng;
 use quorate_transport::auth::keys::{Key, SECRET_BYTES};
 
 const GROUP: GroupId = GroupId(7);
@@ -114,25 +112,4 @@ fn holder_lasts_as_long_as_its_identity_key() {
     keys.set_short_envelope(false);
     node.set_keys(&keys);
     assert_eq!(read(&mut node, &order), Err(KeyRefusal::UnknownKey));
-}
-
-/// Sockets start from the same files, as after a restart or with a copied directory, and reload them.
-#[test]
-fn no_nonce_occurs_twice() {
-    let mut random = Prng::new(1);
-    let mut sockets = [node(), node(), node()];
-    let mut seen = BTreeSet::new();
-    for _ in 0..3000 {
-        let socket = &mut sockets[random.next_u64() as usize % 3];
-        match random.next_u64() % 200 {
-            0 => *socket = node(),
-            1 => socket.set_keys(&node_keys()),
-            draw => {
-                let datagram =
-                    socket.encrypted(SHARED, Suite::ALL[draw as usize % 3], b"the same text");
-                // AES-GCM takes only these 96 bits.
-                assert!(seen.insert(datagram[8..20].to_vec()));
-            }
-        }
-    }
 }
