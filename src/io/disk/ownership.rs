@@ -102,13 +102,23 @@ impl Owner {
         mode: u32,
         bytes: &[u8],
     ) -> io::Result<()> {
+        let unfinished = self.write_replacement(temporary, target, mode, bytes)?;
+        unfinished.finish(|temporary| rename_durably(temporary, target))
+    }
+
+    /// The first half of [`Owner::replace`], which needs the disk space. [`rename_durably`] is the second.
+    pub fn write_replacement(
+        self,
+        temporary: &Path,
+        target: &Path,
+        mode: u32,
+        bytes: &[u8],
+    ) -> io::Result<UnfinishedPath> {
         let mut file = self.create_replacement(temporary, target, mode)?;
         let unfinished = UnfinishedPath::new(temporary.to_owned());
         file.write_all(bytes)?;
         file.sync_all()?;
-        unfinished.finish(|temporary| links::rename(temporary, target))?;
-        let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+        Ok(unfinished)
     }
 
     /// Creates a directory for this owner. An existing one is left unchanged.
@@ -133,6 +143,13 @@ impl Owner {
         }
         Ok(())
     }
+}
+
+/// Renames a file within its directory, and syncs that directory.
+pub fn rename_durably(temporary: &Path, target: &Path) -> io::Result<()> {
+    links::rename(temporary, target)?;
+    let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 /// Creates the temporary file that will be renamed to `target`.

@@ -78,6 +78,13 @@ impl Credential {
         self.name
     }
 
+    /// Tells the successive credentials of an identity apart.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn id(&self) -> u64 {
+        self.id
+    }
+
     /// Returns the user name for a SoupBinTCP login: the identity's name if that has at most 6 bytes.
     #[must_use]
     pub fn soup_user(&self) -> &str {

@@ -1,11 +1,11 @@
 //! Client identities in groups of real processes.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -318,6 +318,61 @@ fn slow_disk_under_the_credentials_does_not_use_up_the_wait() {
         return println!("SKIPPED: this user may not trace a process");
     }
     assert!(ok(&output).starts_with("issued bob"));
+}
+
+#[test]
+fn replacement_that_cannot_be_written_leaves_the_old_credential_valid() {
+    let group = Group::start(1, "echo", &[]);
+    ok(&issue(&group, 0, &["alice"]));
+    // As on a full disk, the command can create a file, but not write to it.
+    let output = crate::group::quorate_at(Path::new("sh"))
+        .args(["-c", "trap '' XFSZ; ulimit -f 0; exec \"$@\"", "sh"])
+        .arg(crate::group::quorate().get_program())
+        .args(["identity", "issue", "alice", "--replace", "--config"])
+        .arg(&group.nodes[0].file)
+        .current_dir(group.path())
+        .output()
+        .unwrap();
+    fails(&output, 3, "the identity alice is unchanged");
+    assert!(!group.path().join("alice.new").exists());
+    assert_eq!(ok(&send(&group, "send", "alice", "still")).lines().count(), 1);
+}
+
+#[test]
+fn client_files_are_not_written_around_a_dead_credential() {
+    let mut group = Group::start(1, "echo", &[]);
+    let dir = group.path().join("client");
+    let dir = dir.to_str().unwrap();
+    let write =
+        |group: &Group| group.run(0, "config client", &["--identity", "alice", "--dir", dir]);
+    ok(&write(&group));
+    ok(&issue(&group, 0, &["alice", "--replace"]));
+    fails(&write(&group), 1, "this credential of alice was replaced");
+    ok(&identity(&group, 0, &["revoke", "alice"]));
+    fails(&write(&group), 1, "this credential of alice was revoked");
+    ok(&identity(&group, 0, &["issue", "alice", "--replace", "--dir", dir]));
+    ok(&write(&group));
+    group.stop_all();
+    fails(&write(&group), 0, "cannot check that");
+}
+
+#[test]
+fn running_send_names_the_end_of_its_credential() {
+    let group = Group::start(1, "echo", STEADY);
+    let dir = group.path().to_str().unwrap();
+    ok(&group.run(0, "config client", &["--identity", "alice", "--dir", dir]));
+    // The first change also replaces the file that the command has read.
+    for change in [&["issue", "alice", "--replace", "--dir", dir][..], &["revoke", "alice"]] {
+        let mut command = crate::group::quorate();
+        command.args(["send", "--client"]).arg(group.path().join("client.toml"));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        writeln!(child.stdin.as_ref().unwrap(), "before").unwrap();
+        BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+        ok(&identity(&group, 0, change));
+        writeln!(child.stdin.as_ref().unwrap(), "after").unwrap();
+        fails(&child.wait_with_output().unwrap(), 3, "it was revoked, replaced or altered");
+    }
 }
 
 #[test]

@@ -1,16 +1,19 @@
 //! How a client subcommand reaches its cluster: through a node's configuration, or through a client file.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
+use quorate_admin::terminal::complain;
 use quorate_base::limits::COMMAND_BYTES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, NodeId};
-use quorate_client::ClientState;
+use quorate_client::{ClientState, CloseCause};
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::client::reader::UdpReader;
 use quorate_sdk::client::session::ConnectError;
 use quorate_sdk::client::session::{ConnectOptions, UdpClient};
 use quorate_sdk::config::{ConfigBuilder, GroupSettings, Settings};
+use quorate_sdk::security::credential::Credential;
 
 use crate::client::credential::CredentialFlag;
 use crate::codec::Codec;
@@ -45,12 +48,33 @@ pub(crate) struct Connection {
     /// Nothing has named the service, so the cluster must be asked.
     guesses_service: bool,
     credential: CredentialFlag,
+    /// The credential of the first session. Its file may have been replaced since.
+    used: OnceLock<Credential>,
     source: Source,
 }
 
 enum Source {
     Node(Box<Settings>),
     Client(Box<ClientConfig>),
+}
+
+impl Source {
+    fn client(
+        &self,
+        name: &str,
+        adjust: impl FnOnce(&mut ConnectOptions),
+    ) -> Result<UdpClient, ConnectError> {
+        match self {
+            Self::Client(file) => file.polled_client_with(adjust),
+            Self::Node(settings) => {
+                let mut options = options(settings, name);
+                adjust(&mut options);
+                let mut client = UdpClient::new(options)?;
+                client.configure(settings);
+                Ok(client)
+            }
+        }
+    }
 }
 
 impl ClientFlags {
@@ -74,7 +98,8 @@ impl ClientFlags {
             (group, Source::Node(Box::new(settings)))
         };
         let guesses_service = self.client.is_some() && self.config.set.pairs().is_empty();
-        Ok(Connection { group, guesses_service, credential: CredentialFlag { credential }, source })
+        let credential = CredentialFlag { credential };
+        Ok(Connection { group, guesses_service, credential, used: OnceLock::new(), source })
     }
 
     fn assumed_group(&self, client: &ClientConfig) -> Result<GroupSettings, Failure> {
@@ -120,18 +145,10 @@ impl Connection {
         adjust: impl FnOnce(&mut ConnectOptions),
     ) -> Result<UdpClient, Failure> {
         let credential = self.credential.load()?;
-        let mut client = match &self.source {
-            Source::Client(file) => file.polled_client_with(adjust).map_err(Failure::failed)?,
-            Source::Node(settings) => {
-                let mut options = options(settings, name);
-                adjust(&mut options);
-                let mut client = UdpClient::new(options).map_err(Failure::failed)?;
-                client.configure(settings);
-                client
-            }
-        };
-        if let Some(credential) = &credential {
-            client.authenticate(credential).map_err(Failure::usage)?;
+        let mut client = self.source.client(name, adjust).map_err(Failure::failed)?;
+        if let Some(credential) = credential {
+            client.authenticate(&credential).map_err(Failure::usage)?;
+            self.used.get_or_init(|| credential);
         }
         let Err(error) = client.connect(timeout_ns) else { return Ok(client) };
         if let ConnectError::Credential(refusal) = error {
@@ -144,6 +161,21 @@ impl Connection {
             }
             None => error.to_string(),
         }))
+    }
+
+    /// Says so if `ended` has lost its session, and its credential is no longer valid. The leader
+    /// gives that reason only to a client that asks for another session.
+    pub(crate) fn report_revocation(&self, ended: &UdpClient) {
+        let is_lost = ended.client.state() == ClientState::Closed(CloseCause::SessionLost)
+            && !ended.client.is_replaced();
+        let Some(credential) = self.used.get().filter(|_| is_lost) else { return };
+        let opened = self.source.client("quorate send", |_| {}).and_then(|mut client| {
+            client.authenticate(credential)?;
+            client.connect(2 * Nanos::SECOND).map(|()| client.close(Nanos::SECOND))
+        });
+        if let Err(ConnectError::Credential(refusal)) = opened {
+            complain(&format_args!("the session of {} has ended: {refusal}", credential.name()));
+        }
     }
 
     /// A reader, and the nodes to try in turn unless the user names one.

@@ -181,6 +181,7 @@ pub(crate) fn run_with(
     let stopped = sent
         .map_or_else(Failure::report, |()| if requests.mistyped { EXIT_USAGE } else { EXIT_DONE });
     let Sender { client, replies, .. } = sender.close();
+    connection.report_revocation(&client);
     replies.summarize();
     let stored = match (&args.session, replies.unanswered) {
         // The file now belongs to the run that has the session.

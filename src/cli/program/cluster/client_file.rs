@@ -89,8 +89,11 @@ fn write_all(settings: &Settings, dir: &Path, client: &ClientConfig, args: &Args
         let path = dir.join(file);
         let old = path.exists().then(|| Credential::load(&path)).transpose();
         let old = old.map_err(Failure::usage)?;
-        let is_current = old.zip(keys).map(|(old, keys)| old.comes_from(keys.identity()));
-        if is_current != Some(true) {
+        let is_current = old.as_ref().zip(keys).map(|(old, keys)| old.comes_from(keys.identity()));
+        if let Some(old) = old.filter(|_| is_current == Some(true)) {
+            // A new credential would undo a revocation, or end the sessions of the replacement.
+            identity::check_valid(Admin(&settings.node.admin_socket), &old, &path)?;
+        } else {
             identity::issue_one(settings, name, is_current.is_some(), &path)?;
             written.push(path);
         }

@@ -12,19 +12,19 @@ use quorate_admin::protocol::response::{
 use quorate_admin::protocol::views::{Accepted, CounterStatus, Verbatim};
 use quorate_admin::protocol::{Owner, Request, Route};
 use quorate_admin::terminal::table::print_table;
-use quorate_admin::terminal::with_stdout;
+use quorate_admin::terminal::{complain, with_stdout};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_data::flags::directory;
 use quorate_data::node::admin::{Admin, NodeFlags};
+use quorate_io::disk::ownership::{self, rename_durably};
 use quorate_machine::service::IdentityName;
 use quorate_sdk::config::units;
-use quorate_sdk::security::key_file::write_secret;
+use quorate_sdk::security::credential::Credential;
 use serde_json::json;
 
 use super::names::advice::{check_hold, print_next_steps};
 use crate::currency::{await_leader, unless_stale};
-use crate::destination::check_writable;
 use crate::failure::{Failure, Outcome, print_line};
 use quorate_base::frame::levels::Capability;
 
@@ -129,8 +129,6 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 check_hold(deadline, names, "nothing was changed")?;
             }
             std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
-            // The request ends the old credential before the new one is written.
-            check_writable(dir).map_err(|error| Failure::file(dir, error))?;
             let how = match (replace, hold_names, forget_names) {
                 (false, ..) => Issuing::First,
                 (true, true, _) => Issuing::Hold,
@@ -209,12 +207,48 @@ fn issue(
     };
     let DerivedCredential { id, key, file } = node.ask(&derive(name))?;
     let done = format!("issued {name}: {}", escape::path(path));
-    let pending = Pending::send(node, request(name, id, key), name, None, done)?;
+    // The request ends the old credential, so the new one must be on disk first.
+    let fresh = path.with_extension("new");
+    let write =
+        || ownership::Owner::default().write_replacement(&fresh, path, 0o600, file.as_bytes());
     // The wait is for the cluster. Syncing many files on a busy disk would use it up.
-    deadline
-        .excluding(|| write_secret(path, &file))
-        .map_err(|error| Failure::failed(format!("{error}; issue {name} again with --replace")))?;
+    let written = deadline.excluding(write).map_err(|error| {
+        Failure::file(path, error).hint(format_args!("the identity {name} is unchanged"))
+    })?;
+    let pending = Pending::send(node, request(name, id, key), name, None, done)?;
+    written.keep();
+    deadline.excluding(|| rename_durably(&fresh, path)).map_err(|error| {
+        let fresh = escape::path(&fresh);
+        Failure::file(path, error).hint(format_args!("if {fresh} exists, it is the new credential"))
+    })?;
     Ok(pending)
+}
+
+/// Fails if the cluster no longer accepts the credential from `path`. Warns if that is unknown.
+pub(crate) fn check_valid(
+    node: Admin<'_>,
+    credential: &Credential,
+    path: &std::path::Path,
+) -> Result<(), Failure> {
+    let name = credential.name();
+    let path = escape::path(path);
+    let unknown = |why: &dyn std::fmt::Display| {
+        complain(&format_args!("warning: cannot check that {path} is still valid: {why}"));
+    };
+    let is_ready = node.status().is_ok_and(|it| it.health.is_some_and(|health| health.ready));
+    match node.ask::<IdentityState>(&Request::ShowIdentity(name, None)) {
+        Err(error) => unknown(&error),
+        Ok(_) if !is_ready => unknown(&"this node is not ready"),
+        Ok(shown) if shown.id.is_some_and(|id| id.0 == credential.id()) => {}
+        Ok(shown) => {
+            let change = if shown.id.is_some() { "replaced" } else { "revoked" };
+            let why = format!("{path}: this credential of {name} was {change}");
+            return Err(Failure::refused(why).hint(format_args!(
+                "to get a new one, run `quorate identity issue {name} --replace` with that --dir"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn change_grants(
