@@ -17,6 +17,7 @@ use crate::fix::session::frozen::{Chains, OpenCancel};
 use crate::fix::session::kill_switch::register::Register;
 use crate::fix::session::kill_switch::sweep::Sweep;
 use crate::fix::session::kill_switch::verdict::Verdict;
+use crate::fix::session::outbound::intake::Intake;
 use crate::fix::session::outbound::queue::{Place, Queued};
 use crate::fix::session::outbound::unconfirmed::Bytes;
 use crate::fix::terms::VenueTerms;
@@ -30,6 +31,11 @@ use quorate_base::types::Timestamp;
 /// doubled while [`Dial::has_headroom`] is set.
 pub(in crate::fix::session) const COPIES_MAX: u64 = if cfg!(test) { 512 } else { 65_536 };
 const COPY_BYTES_MAX: u64 = 32 << 20;
+
+/// Whether so many messages with so many bytes are within the doubled limits.
+pub(in crate::fix::session) const fn fits_headroom(count: u64, bytes: u64) -> bool {
+    count <= 2 * COPIES_MAX && bytes <= 2 * COPY_BYTES_MAX
+}
 
 /// What has happened in the session with a counterparty that a gateway dials. See
 /// [`Application::notice`](crate::fix::session::Application::notice).
@@ -106,6 +112,8 @@ crate::state! {
         pub(in crate::fix::session) sweeps: Map<IdentityName, Sweep>,
         /// From feature level 10, it replaces `chains`, `cancels` and `cancel_subjects`.
         pub(in crate::fix::session) register: Register,
+        /// It is empty below feature level 11.
+        pub(in crate::fix::session) intake: Intake,
     }
 }
 
@@ -212,7 +220,11 @@ impl Initiator {
 
     /// The messages that are neither confirmed nor announced, if the counterparty is dialled.
     pub(in crate::fix::session) fn backlog(&self, name: IdentityName) -> Option<u64> {
-        self.dial(name).map(|dial| dial.count)
+        self.dial(name).map(|dial| dial.count + self.intake.count(name))
+    }
+
+    pub(in crate::fix::session) fn has_room_for_cancel(&self, name: IdentityName) -> bool {
+        self.dial(name).is_some_and(|dial| fits_headroom(dial.count + 1, dial.bytes))
     }
 
     pub(in crate::fix::session) fn is_nearly_full(&self, name: IdentityName) -> bool {

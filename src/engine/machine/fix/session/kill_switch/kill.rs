@@ -13,7 +13,7 @@ use crate::fix::session::dialling::dial::SUSPENDED;
 use crate::fix::session::dialling::initiator::{Initiator, Kept};
 use crate::fix::session::frozen::answers_replace;
 use crate::fix::session::outbound::orders::NOTICES_MAX;
-use crate::fix::session::outbound::queue::{OUTPUT_BYTES_MAX, Priority, label};
+use crate::fix::session::outbound::queue::{OUTPUT_BYTES_MAX, Priority};
 use crate::fix::session::turn::Turn;
 use crate::fix::session::{Application, Sessions};
 use crate::fix::wire::{SOH, find_field};
@@ -56,14 +56,20 @@ impl Kill {
 pub(in crate::fix::session) fn meaning(cancel: &[u8]) -> String {
     let is_shared =
         |field: &&[u8]| ![b"11=", b"58=", b"60="].iter().any(|it| field.starts_with(*it));
-    cancel.split(|&byte| byte == SOH).filter(is_shared).map(label).collect::<Vec<_>>().join("|")
+    let mut meaning = String::with_capacity(cancel.len());
+    for field in cancel.split(|&byte| byte == SOH).filter(is_shared) {
+        meaning.extend(field.escape_ascii().map(char::from));
+        meaning.push('|');
+    }
+    meaning.pop();
+    meaning
 }
 
 impl Initiator {
     pub(in crate::fix::session) fn kill(&self, name: IdentityName) -> Option<Kill> {
         let kill = self.line(name)?.kill;
         let (open, refused) = self.register.awaited(name).unwrap_or((kill.open, kill.refused));
-        Some(Kill { open, refused, ..kill })
+        Some(Kill { open: open + self.intake.awaited(name), refused, ..kill })
     }
 
     pub(in crate::fix::session) fn watch_cancel(
@@ -80,7 +86,9 @@ impl Initiator {
             return;
         }
         if self.register.has(name) {
-            let is_awaited = self.line(name).is_some_and(|line| line.kill.is_watching);
+            // One of the command's own cancels may yet be merged with this one.
+            let is_awaited = self.line(name).is_some_and(|line| line.kill.is_watching)
+                || self.intake.awaited(name) > 0;
             self.register.enter_cancel(name, fields, is_awaited, rules, now);
         } else {
             self.open_cancel_for(name, fields);
@@ -91,14 +99,15 @@ impl Initiator {
     fn start_wait(&mut self, name: IdentityName, rules: Rules, now: Timestamp) {
         self.await_cancels(name, true);
         self.register.start_wait(name, now);
+        self.intake.start_wait(name);
         // The queue may also hold mass cancels. The register follows the others already.
+        let has_register = self.register.has(name);
         let is_followed = |fields: &[u8]| {
-            self.register.has(name)
-                && matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"))
+            has_register && matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"))
         };
         let waiting = self.queued(name).map(|(_, queued)| &queued.copy.fields);
         let waiting: Vec<_> = waiting
-            .filter(|it| self.priority(name, &it.0) == Priority::Cancel && !is_followed(&it.0))
+            .filter(|it| !is_followed(&it.0) && self.priority(name, &it.0) == Priority::Cancel)
             .cloned()
             .collect();
         for cancel in waiting {
@@ -146,15 +155,14 @@ impl Sessions {
     pub(in crate::fix::session) fn is_killing(&self, name: IdentityName) -> bool {
         self.initiator.line(name).is_some_and(|line| {
             line.kill.is_watching
-                && (self.initiator.awaits_venue(name)
-                    || self.initiator.head(name, Priority::Cancel).is_some())
+                && (self.initiator.awaits_venue(name) || self.initiator.has_waiting_cancel(name))
         })
     }
 
     /// Takes the steps that are due for the orders in doubt, and arranges to be called again for the rest.
     fn resolve_doubts<M: Machine>(&mut self, cx: &mut Cx<'_, M>, name: IdentityName) {
         // The answers that a queued cancel or a resend will bring may settle them.
-        if self.initiator.head(name, Priority::Cancel).is_some() || self.has_gap(name) {
+        if self.initiator.has_waiting_cancel(name) || self.has_gap(name) {
             return;
         }
         let may_ask = !self.initiator.is_counted(name);
@@ -194,7 +202,10 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.announce();
             }
         }
-        let must_repeat = self.may_lack_reports();
+        let is_suspended = self.service.sessions().is_suspended(name);
+        // Each repeat of a kill would otherwise store all cancels once more.
+        let is_postponed = is_suspended && self.service.sessions().initiator.intake.count(name) > 0;
+        let must_repeat = self.may_lack_reports() || is_postponed;
         let revision = self.service.sessions().control(name).revision;
         self.change_line(|line| {
             line.kill = Kill { is_watching: true, must_repeat, revision, ..line.kill };
@@ -202,10 +213,16 @@ impl<A: Application> Turn<'_, '_, A> {
         let initiator = &mut self.service.sessions().initiator;
         initiator.start_verdict(name, self.cx.time);
         initiator.start_wait(name, Rules::of(self.cx), self.cx.time);
-        let mut ending = Ending::Done;
-        self.with_headroom(|turn| ending = turn.cancel());
-        let is_suspended = self.service.sessions().is_suspended(name);
+        let ending = if is_postponed { Ending::Done } else { self.ask_for_cancels() };
         self.change_line(|line| line.kill.is_watching = is_suspended);
+        ending
+    }
+
+    fn ask_for_cancels(&mut self) -> Ending {
+        let mut ending = Ending::Done;
+        self.service.sessions().start_collecting(self.cx, self.name);
+        self.with_headroom(|turn| ending = turn.cancel());
+        self.service.sessions().finish_collecting(self.cx, self.name);
         ending
     }
 
@@ -272,6 +289,7 @@ impl<A: Application> Turn<'_, '_, A> {
         if action == Action::Resume {
             self.service.sessions().initiator.await_cancels(self.name, false);
             self.service.sessions().initiator.register.end_wait(self.name, false);
+            self.service.sessions().initiator.intake.end_wait(self.name);
             self.service.sessions().initiator.drop_verdict(self.name, self.cx.time);
         }
         if !matches!(action, Action::LogOut | Action::Suspend) {
@@ -284,6 +302,7 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Logs a suspended session out once its cancels are answered.
     pub(in crate::fix::session) fn continue_kill(&mut self) {
         let name = self.name;
+        self.service.sessions().wake_for_intake(self.cx, name);
         self.review_verdict();
         if self.service.sessions().is_logged_on(name) {
             self.service.sessions().resolve_doubts(self.cx, name);
@@ -303,7 +322,7 @@ impl<A: Application> Turn<'_, '_, A> {
             |kill: Kill| kill.is_watching && kill.must_repeat && (is_quiet || is_answered(kill));
         if sessions.initiator.kill(name).is_some_and(is_due) && !self.may_lack_reports() {
             self.change_line(|line| line.kill.must_repeat = false);
-            self.with_headroom(|turn| _ = turn.cancel());
+            self.ask_for_cancels();
             self.review_verdict();
             self.service.sessions().resolve_doubts(self.cx, name);
         }

@@ -16,7 +16,6 @@ use serde::{Deserialize, Serialize};
 use super::kill::Kill;
 use crate::fix::outlet::{is_declared, is_new_order, may_cancel};
 use crate::fix::session::dialling::initiator::Initiator;
-use crate::fix::session::outbound::queue::Priority;
 use crate::fix::session::turn::Turn;
 use crate::fix::session::{Application, Sessions};
 use crate::fix::terms::KIND_BYTES_MAX;
@@ -178,7 +177,7 @@ impl<A: Application> Turn<'_, '_, A> {
             return self.service.sessions().wake(self.cx, name, time);
         }
         let Some(kill) = initiator.line(name).map(|line| line.kill) else { return };
-        let is_premature = initiator.head(name, Priority::Cancel).is_some()
+        let is_premature = initiator.has_waiting_cancel(name)
             || kill.is_watching && (kill.must_repeat || verdict.is_doubted)
             || self.may_lack_reports();
         let entered_until = if kill.is_watching { Timestamp(u64::MAX) } else { verdict.since };

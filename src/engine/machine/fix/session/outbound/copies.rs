@@ -75,6 +75,12 @@ impl Copies {
         self.parties.get(&name).map(|party| party.totals).unwrap_or_default()
     }
 
+    /// The lowest number that [`Copies::add`] can take.
+    pub(in crate::fix::session) fn next_number(&self, name: IdentityName) -> u64 {
+        let last = self.parties.get(&name).and_then(|party| party.entries.back());
+        last.map_or(0, |entry| entry.number + 1)
+    }
+
     /// Adds `weight` to `unasked`, and stores a copy if there is one. Its number must be above those
     /// of the counterparty's other copies.
     pub(in crate::fix::session) fn add(

@@ -6,6 +6,7 @@
 pub(super) mod carry;
 pub(super) mod copies;
 pub(super) mod exposure;
+pub(super) mod intake;
 pub(super) mod orders;
 pub(super) mod purge;
 pub(super) mod queue;

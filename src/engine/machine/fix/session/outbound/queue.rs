@@ -58,7 +58,7 @@ pub(in crate::fix::session) type Place = (IdentityName, Priority, u64, u64);
 #[derive(Clone, Serialize, Deserialize)]
 pub(in crate::fix::session) struct Queued {
     pub(in crate::fix::session) copy: Kept,
-    is_transient: bool,
+    pub(super) is_transient: bool,
 }
 
 /// The texts by which a later message finds this one: each `ClOrdID` of an order, or a whole status request.
@@ -99,14 +99,20 @@ impl Initiator {
         all.next().map(|(&place, queued)| (place, &queued.copy))
     }
 
-    /// Returns false if there is no room.
-    fn enqueue(&mut self, name: IdentityName, queued: Queued) -> bool {
+    /// Returns false if there is no room. Without `follows_orders`, the message is older than all queued orders.
+    pub(super) fn enqueue(
+        &mut self,
+        name: IdentityName,
+        queued: Queued,
+        follows_orders: bool,
+    ) -> bool {
         let fields = &queued.copy.fields.0;
         let own = self.line(name).map_or(0, |line| line.outflow.arrivals);
         let find = |text: &[u8]| self.labels.get(&(name, label(text))).copied();
         let place = match self.priority(name, fields) {
             // One answer serves both requests.
             Priority::Status if find(fields).is_some() => return true,
+            Priority::Cancel if !follows_orders => (name, Priority::Cancel, own, own),
             // A mass cancel may be meant for any earlier order.
             Priority::Cancel if !fields.starts_with(b"35=F\x01") => {
                 (name, Priority::Order, own, own)
@@ -139,6 +145,12 @@ impl Initiator {
             _ => Priority::of(fields, &[]) == Priority::Cancel,
         };
         (is_comparable && self.has_standard_answers(name)).then(|| (name, meaning(fields)))
+    }
+
+    /// Whether the queue has a cancel with the same meaning.
+    pub(super) fn is_queued_cancel(&self, name: IdentityName, fields: &[u8]) -> bool {
+        !self.labels.is_empty()
+            && self.cancel_label(name, fields).is_some_and(|key| self.labels.contains_key(&key))
     }
 
     fn dequeue(&mut self, place: Place) -> Queued {
@@ -196,6 +208,7 @@ impl Initiator {
     }
 
     pub(in crate::fix::session) fn give_up_queue(&mut self, name: IdentityName) {
+        while self.admit(name) {}
         for place in self.queued(name).map(|(&place, _)| place).collect::<Vec<_>>() {
             self.give_up_queued(place);
         }
@@ -218,7 +231,7 @@ impl Initiator {
 
     /// Whether one more message would delay a cancel, or would have to wait itself.
     pub(in crate::fix::session) fn is_congested(&self, name: IdentityName, now: Timestamp) -> bool {
-        self.free_at(name) > now || self.head(name, Priority::Cancel).is_some()
+        self.free_at(name) > now || self.has_waiting_cancel(name)
     }
 
     /// When the rate allows the next message.
@@ -262,6 +275,9 @@ impl Sessions {
         is_transient: bool,
     ) {
         let fields = message.as_bytes();
+        if self.collect(cx, to, fields, is_transient) {
+            return;
+        }
         if self.initiator.register.has(to) {
             self.initiator.register.enter(to, fields, Rules::of(cx));
         }
@@ -280,8 +296,7 @@ impl Sessions {
         // Each repeat of an operator's command would otherwise queue all cancels once more.
         if priority == Priority::Cancel
             && self.control(to).is_cancelling
-            && let Some(key) = self.initiator.cancel_label(to, fields)
-            && self.initiator.labels.contains_key(&key)
+            && self.initiator.is_queued_cancel(to, fields)
         {
             return;
         }
@@ -307,7 +322,7 @@ impl Sessions {
             self.initiator.hand_back(to, Queued { copy, is_transient });
             self.release_queued(cx, to);
         } else if must_wait {
-            fits = self.initiator.enqueue(to, Queued { copy, is_transient });
+            fits = self.initiator.enqueue(to, Queued { copy, is_transient }, true);
             self.release_queued(cx, to);
         } else {
             fits = self.initiator.reserve(to, &copy) || is_transient;
@@ -325,7 +340,10 @@ impl Sessions {
             && match priority {
                 Priority::Cancel => true,
                 Priority::Order => {
-                    !self.has_gap(to) && !self.is_suspended(to) && !self.initiator.awaits_fills(to)
+                    !self.has_gap(to)
+                        && !self.is_suspended(to)
+                        && !self.initiator.awaits_fills(to)
+                        && self.initiator.intake.count(to) == 0
                 }
                 Priority::Status => !self.has_gap(to),
             }

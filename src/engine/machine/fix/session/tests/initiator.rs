@@ -1,5 +1,7 @@
 //! Cases of a dialled session that the simulation does not reach.
 
+pub(super) mod dictionaries;
+mod large_kills;
 mod level_10;
 mod level_11;
 mod level_7;
@@ -34,7 +36,7 @@ enum Command {
     Order,
     /// Sends a message with these fields.
     Send(String),
-    /// Has `cancel_orders` send this message instead.
+    /// Has `cancel_orders` send these messages instead, one in each line.
     CancelWith(String),
     /// Sets the answer of `open_orders`.
     Count(u64),
@@ -98,8 +100,8 @@ impl Application for Firm {
     }
 
     fn cancel_orders(&mut self, cx: &mut Cx<'_, Self>, party: IdentityName) {
-        if let Some(text) = self.cancel.get() {
-            return self.sessions.send(cx, party, &outgoing(text));
+        if let Some(texts) = self.cancel.get() {
+            return texts.lines().for_each(|text| self.sessions.send(cx, party, &outgoing(text)));
         }
         for text in ["35=F|11=x|41=a", "35=F|11=y|41=b"] {
             self.sessions.send(cx, party, &outgoing(text));

@@ -429,6 +429,12 @@ impl Order {
             || probe.is_status() && probe.named.is_none() && self.description.ends_with(PLACEHOLDER)
     }
 
+    /// Until when a status request with a placeholder may get its answer.
+    pub(super) fn placeholder_asked_until(&self) -> Option<Timestamp> {
+        let asked = self.probes.iter().filter(|it| it.is_status() && self.has_placeholder(it));
+        asked.map(|it| it.sent_at + OrderState::ANSWER_TIME).max()
+    }
+
     fn take_probe_answer(&mut self, probe: &Probe, state: OrderState, now: Timestamp) {
         // The venue may look up either id, so the answer counts only where they agree.
         let target = self.ids.iter().position(|id| {
@@ -455,6 +461,17 @@ impl Order {
             .iter()
             .any(|other| if probe.is_status() { other.is_status() } else { other.is_cancel() })
         {
+            return;
+        }
+        // The venue may have looked up the placeholder, so only a request without it can bring a proof.
+        if state == OrderState::Unknown
+            && probe.is_status()
+            && self.has_placeholder(probe)
+            && self.probes.is_empty()
+            && self.wait.is_awaited()
+        {
+            self.description.truncate(self.description.len() - PLACEHOLDER.len());
+            self.wait = Wait::Doubted(now);
             return;
         }
         let is_checked = self.checked_until().is_some_and(|time| now < time);

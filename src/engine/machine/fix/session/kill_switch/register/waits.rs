@@ -36,13 +36,13 @@ impl Register {
     /// A command begins. It waits for the unanswered cancels too, and asks again about the refused ones.
     pub(in crate::fix::session) fn start_wait(&mut self, party: IdentityName, now: Timestamp) {
         self.tallies.update(&party, |tally| tally.has_overflowed = false);
-        for serial in self.shelved(party, Shelf::Followed, Shelf::Refused).collect::<Vec<_>>() {
+        let followed = self.shelved(party, Shelf::Followed, Shelf::Followed);
+        let all = followed.chain(self.shelved(party, Shelf::Refused, Shelf::Refused));
+        for serial in all.collect::<Vec<_>>() {
             self.change(party, serial, |order| {
                 let cancel = order.probes.iter().rfind(|probe| probe.is_cancel());
                 let expected_until = cancel.map_or(now, |it| it.sent_at + OrderState::ANSWER_TIME);
-                if matches!(order.wait, Wait::Followed | Wait::Refused) {
-                    order.wait = Wait::Doubted(expected_until);
-                }
+                order.wait = Wait::Doubted(expected_until);
             });
         }
     }
@@ -126,6 +126,11 @@ impl Register {
             let is_repeated = repeats && order.has_moved;
             if matches!(order.wait, Wait::Asked(_)) || is_repeated || !may_ask {
                 order.wait = Wait::Refused;
+                return Vec::new();
+            }
+            // That request's answer could be taken for that of a later one without the placeholder.
+            if let Some(time) = order.placeholder_asked_until().filter(|&time| now < time) {
+                order.wait = Wait::Doubted(time);
                 return Vec::new();
             }
             let requests = order.ask(now);

@@ -106,3 +106,26 @@ fn placeholder_that_the_venue_does_not_know_proves_nothing() {
         assert_eq!(line.has_succeeded(), succeeds, "{answer}");
     }
 }
+
+const PLACEHOLDER_CANCEL: &str = "35=F|11=c|41=NONE|37=V|55=A|54=1";
+const UNKNOWN_PLACEHOLDER: &str = "35=8|11=NONE|37=V|150=I|39=8|103=5";
+
+#[test]
+fn unknown_placeholder_leads_to_a_request_with_only_the_order_id() {
+    for (answer, succeeds) in [("39=8|103=5", true), ("39=4", true), ("39=0", false)] {
+        let mut line = line(11, None);
+        status_request(&mut line, PLACEHOLDER_CANCEL);
+        let sent = line.receive_next(UNKNOWN_PLACEHOLDER);
+        assert!(sent.contains("|55=A|54=1|37=V") && !sent.contains("|11="), "{sent}");
+        line.receive_next(&format!("35=8|37=V|150=I|{answer}"));
+        assert_eq!(line.has_succeeded(), succeeds, "{answer}");
+    }
+}
+
+#[test]
+fn repeated_command_does_not_ask_with_a_placeholder_twice_at_once() {
+    let mut line = line(11, None);
+    assert!(status_request(&mut line, PLACEHOLDER_CANCEL).contains("35=H"));
+    assert!(!status_request(&mut line, PLACEHOLDER_CANCEL).contains("35=H"));
+    assert!(line.wait(30_000).contains("|11=NONE|37=V"));
+}

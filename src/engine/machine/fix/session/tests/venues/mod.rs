@@ -10,13 +10,14 @@ mod run;
 mod venue;
 
 use core::ops::Range;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::habits::{
     Auction, BusyStatus, CancelId, Close, Cluster, Firm, Habits, Link, Names, OrderRefusal,
     QuoteCancel, RefusalStatus, ReplaceRefusal, RiskCheck, Status, UnknownOrder, Version,
 };
 use self::run::{Outcome, run};
+use super::initiator::dictionaries;
 use crate::service::IdentityName;
 use crate::testing::Rng;
 use quorate_base::frame::levels::{LEVEL_8, LEVEL_9, LEVEL_10, NEWEST_LEVEL};
@@ -123,6 +124,31 @@ fn kill_switch_is_safe_makes_progress_and_takes_no_step_back() {
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
     assert!(drawn.values().all(|&count| count > 0), "{drawn:?}");
     assert!(successes[0] > (seeds.end - seeds.start) / 2, "{successes:?}");
+}
+
+/// The firm cancels an order from before the upgrade with `41=NONE`, and the venue looks up that value.
+#[test]
+fn kill_succeeds_at_a_venue_that_looks_up_the_placeholder() {
+    let seed = 26_045;
+    let habits = draw(seed);
+    assert_eq!((habits.names, habits.cluster), (Names::Placeholder, Cluster::Upgrade));
+    assert_eq!(check_safety_and_progress(habits, &run(seed, habits, NEWEST_LEVEL)), Ok(()));
+}
+
+#[test]
+fn routers_requests_fit_the_standard() {
+    let Some(dictionary) = dictionaries::standard("FIX44.xml") else { return };
+    let mut kinds = BTreeSet::new();
+    for seed in 0..30 {
+        let habits = Habits { firm: Firm::Router, ..draw(seed) };
+        for line in run(seed, habits, NEWEST_LEVEL).wire {
+            if let Some((_, request)) = line.split_once(" > ") {
+                assert_eq!(dictionaries::fault(&dictionary, request), None, "{request}");
+                kinds.extend(venue::get(request, "35").map(str::to_owned));
+            }
+        }
+    }
+    assert!(["D", "F", "H"].iter().all(|kind| kinds.contains(*kind)), "{kinds:?}");
 }
 
 /// Each case narrows the drawn habits to one fault of feature level 9 or of the router's version 3.
