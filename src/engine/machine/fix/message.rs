@@ -37,32 +37,37 @@ pub struct Field<'a> {
 
 impl<'a> Message<'a> {
     /// Returns the value of `MsgType`, such as `"D"`.
+    #[inline]
     #[must_use]
     pub fn kind(self) -> &'a str {
-        const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
-        match self.get(tag::MSG_TYPE) {
-            // A constant needs no check that it is UTF-8.
-            Some(&[letter @ b'A'..=b'Z']) => &LETTERS[usize::from(letter - b'A')..][..1],
-            other => other.and_then(|bytes| str::from_utf8(bytes).ok()).unwrap_or_default(),
+        // It is nearly always the first field, and has one character.
+        if let [35, 0, 0, 0, 1, 0, _, _, character, ..] = *self.0
+            && let Some(text) = value::one_character(character)
+        {
+            return text;
         }
+        self.text(tag::MSG_TYPE).unwrap_or_default()
     }
 
     /// Returns a value. Use [`Message::group`] for the fields of a repeating group.
     #[must_use]
-    pub fn get(mut self, tag: u32) -> Option<&'a [u8]> {
+    pub fn get(self, tag: u32) -> Option<&'a [u8]> {
         let level = self.depth()?;
+        let mut rest = self.0;
         loop {
-            let (field, depth) = self.take()?;
-            if field.tag == tag && depth == level {
-                return Some(field.value);
+            let (&[found @ .., low, high, _, depth], after) = rest.split_first_chunk::<8>()?;
+            let length = usize::from(u16::from_le_bytes([low, high]));
+            if u32::from_le_bytes(found) == tag && depth == level {
+                return after.get(..length);
             }
+            rest = after.get(length..)?;
         }
     }
 
     /// Returns a value if it is UTF-8.
     #[must_use]
     pub fn text(self, tag: u32) -> Option<&'a str> {
-        str::from_utf8(self.get(tag)?).ok()
+        value::text(self.get(tag)?)
     }
 
     /// Returns a value if it is a whole number from 0 to `i64::MAX`.

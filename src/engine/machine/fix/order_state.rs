@@ -4,7 +4,7 @@
 
 use core::time::Duration;
 
-use super::{Message, tag};
+use super::{Message, tag, value};
 
 const EXPIRE_TIME: u32 = 126;
 const EXPIRE_DATE: u32 = 432;
@@ -43,12 +43,12 @@ impl OrderState {
     /// It decides whether "done for the day" is an end, unless the message has a `TimeInForce` or an expiry.
     #[must_use]
     pub fn read(message: Message<'_>, is_day_order: bool) -> Option<Self> {
-        let is_for_other_reason = message.number(tag::ORD_REJ_REASON).is_some_and(|it| it != 5);
+        let is_for_other_reason = || message.number(tag::ORD_REJ_REASON).is_some_and(|it| it != 5);
         let is_unknown_id = message.kind() == "j"
             && message.number(tag::BUSINESS_REJECT_REASON) == Some(1)
             && matches!(message.text(tag::REF_MSG_TYPE), Some("F" | "H"));
         Some(match Self::of(message, is_day_order)? {
-            Self::Unknown if message.kind() == "8" && is_for_other_reason => Self::Refused,
+            Self::Unknown if message.kind() == "8" && is_for_other_reason() => Self::Refused,
             Self::Refused if is_unknown_id => Self::Unknown,
             state => state,
         })
@@ -61,18 +61,20 @@ impl OrderState {
     /// id for a mere refusal.
     #[must_use]
     pub fn of(message: Message<'_>, is_day_order: bool) -> Option<Self> {
-        let is_day_order = states_one_day(|tag| message.get(tag)).unwrap_or(is_day_order);
-        let stated = match message.text(tag::ORD_STATUS) {
+        let is_day_order = || states_one_day(|tag| message.get(tag)).unwrap_or(is_day_order);
+        let status = message.get(tag::ORD_STATUS);
+        let text = status.and_then(value::text);
+        let stated = match text {
             None | Some("8") => Self::Refused,
             Some("2") => Self::Filled,
             Some("4" | "C") => Self::Ended,
             // Done for the day, or calculated.
-            Some("3" | "B") if is_day_order => Self::Ended,
+            Some("3" | "B") if is_day_order() => Self::Ended,
             Some("6") => Self::Cancelling,
             Some(_) => Self::Live,
         };
         match message.kind() {
-            "8" => message.get(tag::ORD_STATUS).map(|_| of_report(message, stated)),
+            "8" => status.map(|_| of_report(message, text, stated)),
             "9" => Some(of_cancel_reject(message, stated)),
             "3" | "j" => Some(Self::Refused),
             _ => None,
@@ -94,10 +96,14 @@ pub(super) fn is_status(report: Message<'_>) -> bool {
     report.text(tag::EXEC_TYPE) == Some("I") || report.text(tag::EXEC_TRANS_TYPE) == Some("3")
 }
 
-fn of_report(report: Message<'_>, stated: OrderState) -> OrderState {
+fn of_report(report: Message<'_>, status: Option<&str>, stated: OrderState) -> OrderState {
+    // The event can change the meaning of no other status.
+    if !matches!(status, Some("8" | "4" | "3" | "B" | "6" | "E")) {
+        return stated;
+    }
     let is_status = is_status(report);
     let event = report.text(tag::EXEC_TYPE).filter(|_| !is_status);
-    match (event, report.text(tag::ORD_STATUS)) {
+    match (event, status) {
         (_, Some("8")) if is_status || report.number(tag::ORD_REJ_REASON) == Some(5) => {
             OrderState::Unknown
         }

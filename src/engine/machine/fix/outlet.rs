@@ -15,7 +15,7 @@ const LOGON_AGE_MAX_NS: u64 = 5 * Nanos::SECOND;
 
 /// Whether a message of this type is harmful when it is late. A cancel is not.
 pub(super) fn can_expire(kind: &[u8], cancel_types: &[String]) -> bool {
-    str::from_utf8(kind).is_ok_and(|kind| Class::of(kind, false) == Class::Order)
+    value::text(kind).is_some_and(|kind| Class::of(kind, false) == Class::Order)
         && !is_declared(kind, cancel_types)
 }
 

@@ -159,8 +159,15 @@ pub struct Route<'a> {
 
 impl<'a> Stored<'a> {
     /// Returns the parts of the record, so that the caller can write them into a buffer of its own.
+    #[inline]
     pub(super) fn encode(message: &Outgoing, number: u64, time: Timestamp) -> impl FieldValue {
-        let (kind, fields) = split_once(message.as_bytes(), SOH).unwrap_or_default();
+        Self::encode_fields(message.as_bytes(), number, time)
+    }
+
+    /// The same for the bytes of an [`Outgoing`].
+    #[inline]
+    pub(super) fn encode_fields(bytes: &[u8], number: u64, time: Timestamp) -> impl FieldValue {
+        let (kind, fields) = split_once(bytes, SOH).unwrap_or_default();
         ((kind, ("\x0134=", number)), (("\x0152=", time), ("\x01", fields)))
     }
 

@@ -196,7 +196,7 @@ integers!(i32, i64, u32, u64, usize);
 impl FieldValue for Decimal {
     other_methods!(self => false, Some(false));
 
-    #[inline]
+    #[inline(always)]
     fn append_to_buffer(&self, out: &mut Buffer) {
         let units = self.0.unsigned_abs();
         let places = usize::from(self.1);
@@ -205,11 +205,17 @@ impl FieldValue for Decimal {
         append_number(units / unit, out);
         let fraction = units % unit;
         if fraction != 0 {
-            let digits = eight_digits(fraction.wrapping_mul(UNITS[8 - places]));
-            out.extend_from_slice(b".");
-            append_digits(digits, 8 - digits.leading_zeros() / 8, out);
+            append_fraction(fraction.wrapping_mul(UNITS[8 - places]), out);
         }
     }
+}
+
+/// Writes a point and eight places, without the trailing zeros.
+#[inline(never)]
+fn append_fraction(fraction: u64, out: &mut Buffer) {
+    let digits = eight_digits(fraction);
+    out.extend_from_slice(b".");
+    append_digits(digits, 8 - digits.leading_zeros() / 8, out);
 }
 
 /// Writes a decimal with more than eight places.
@@ -322,6 +328,24 @@ fn calendar_text(millisecond: u64) -> [u8; 21] {
     text
 }
 
+/// A digit or a letter as text. A constant needs no check that it is UTF-8.
+#[inline(always)]
+pub(super) fn one_character(character: u8) -> Option<&'static str> {
+    const ALL: &str =
+        "0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\\]^_`abcdefghijklmnopqrstuvwxyz";
+    let at = usize::from(character.wrapping_sub(b'0'));
+    ALL.get(at..at + 1)
+}
+
+/// A value as text, if it is UTF-8.
+#[inline]
+pub(super) fn text(bytes: &[u8]) -> Option<&str> {
+    match *bytes {
+        [character @ b'0'..=b'z'] => one_character(character),
+        _ => str::from_utf8(bytes).ok(),
+    }
+}
+
 /// Decimal digits for a number below 2^63, so that counting on from it cannot overflow.
 pub(crate) fn number(text: &[u8]) -> Option<u64> {
     digits(text.iter()).filter(|_| !text.is_empty()).map(i64::cast_unsigned)
@@ -408,6 +432,13 @@ mod tests {
         }
         let long = "x".repeat(508);
         assert_eq!(text((&long, (12, 3_456))), long + "123456");
+    }
+
+    #[test]
+    fn text_of_one_byte_is_that_of_the_standard_library() {
+        for byte in 0..=u8::MAX {
+            assert_eq!(super::text(&[byte]), str::from_utf8(&[byte]).ok());
+        }
     }
 
     fn text(value: impl FieldValue) -> String {

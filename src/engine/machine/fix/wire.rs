@@ -93,8 +93,15 @@ impl<'a> Frame<'a> {
 }
 
 /// Finds a field without a dictionary, which only the Logon's own fields can select.
+#[inline]
 #[must_use]
 pub fn find_field(body: &[u8], tag: u32) -> Option<&[u8]> {
+    // The type of an outbound message is asked for many times.
+    if let (35, [b'3', b'5', b'=', kind, SOH, ..]) = (tag, body)
+        && *kind != SOH
+    {
+        return Some(core::slice::from_ref(kind));
+    }
     let mut fields = body.split(|&byte| byte == SOH).filter_map(|field| split_once(field, b'='));
     fields.find(|&(found, _)| number(found) == Some(tag.into())).map(|(_, value)| value)
 }

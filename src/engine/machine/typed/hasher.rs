@@ -15,10 +15,22 @@ pub(super) struct Key<'a, K>(pub(super) &'a K);
 impl<K: Serialize + 'static> Serialize for Key<'_, K> {
     #[inline(always)]
     fn serialize<S: ser::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if let Some((name, number)) = (self.0 as &dyn Any).downcast_ref::<(IdentityName, u64)>() {
+            return (Name(name), number).serialize(serializer);
+        }
         match (self.0 as &dyn Any).downcast_ref::<IdentityName>() {
-            Some(name) => serializer.serialize_bytes(name.as_bytes()),
+            Some(name) => Name(name).serialize(serializer),
             None => self.0.serialize(serializer),
         }
+    }
+}
+
+struct Name<'a>(&'a IdentityName);
+
+impl Serialize for Name<'_> {
+    #[inline(always)]
+    fn serialize<S: ser::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0.as_bytes())
     }
 }
 
@@ -235,7 +247,14 @@ compounds! {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::hash;
+    use super::{IdentityName, Key, hash};
+
+    #[test]
+    fn key_with_a_name_has_the_hash_of_its_type() {
+        let name: IdentityName = "venue".parse().unwrap();
+        assert_eq!(hash(&Key(&name)), hash(&name));
+        assert_eq!(hash(&Key(&(name, 7_u64))), hash(&(name, 7_u64)));
+    }
 
     #[test]
     fn every_bit_of_every_integer_type_shows_in_the_hash() {

@@ -129,7 +129,7 @@ pub(super) fn is_plain<T: 'static>() -> bool {
         ($($type:ty),*) => { $(TypeId::of::<T>() == TypeId::of::<$type>())||* };
     }
     is_any!(u64, u32, i64, String, (), bool, u8, u16, u128, usize, i8, i16, i32, i128)
-        || is_any!(IdentityName)
+        || is_any!(IdentityName, (IdentityName, u64), (u32, u64), (u64, u64))
 }
 
 /// Checks that a snapshot would restore `value`, which is a `T` or refers to the parts of one.

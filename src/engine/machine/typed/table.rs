@@ -145,16 +145,26 @@ impl<K, V> Table<K, V> {
 }
 
 impl<K: Ord + Hash, V> Table<K, V> {
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn get_key_value<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
     where
         K: Borrow<Q>,
     {
-        if Self::HAS_LONG_KEYS
-            && let Some((key, value)) = self.found_again(key)
-        {
-            return Some((key, value));
+        if Self::HAS_LONG_KEYS {
+            if self.len == 0 {
+                return None;
+            } else if let Some((key, value)) = self.found_again(key) {
+                return Some((key, value));
+            }
         }
+        self.find(key)
+    }
+
+    #[inline]
+    fn find<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
         let hash = self.hasher.hash_one(key);
         let part = self.part(hash);
         let bucket = part.find_bucket_index(hash, |(stored, _)| stored.borrow() == key)?;

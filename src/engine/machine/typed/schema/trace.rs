@@ -333,8 +333,9 @@ impl Walk<'_> {
     /// Whether only serde's own or derived code reads and writes the value at the end of the path.
     /// Such code treats all values alike, so that a sample stands for them.
     fn is_mechanical(&mut self, found: &Found) -> bool {
-        const OURS: [&str; 5] = [
-            "quorate_machine::fix::session::unconfirmed::Bytes",
+        const OURS: [&str; 6] = [
+            "quorate_machine::fix::session::kill_switch::register::key::Text",
+            "quorate_machine::fix::session::outbound::unconfirmed::Bytes",
             "quorate_base::types::",
             "quorate_base::frame::",
             "quorate_machine::service::",

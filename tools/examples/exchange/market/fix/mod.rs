@@ -77,12 +77,14 @@ impl ClientId {
         Some(Self(words.map(u64::from_be_bytes)))
     }
 
-    #[inline]
-    fn write(self, tag: u32, message: &mut fix::Outgoing) {
+    /// It is inlined so that the tag is a constant, and an empty name costs no call.
+    #[inline(always)]
+    fn write(&self, tag: u32, message: &mut fix::Outgoing) {
         if !self.is_empty() {
             let words = self.0.map(u64::to_be_bytes);
-            let padding: u32 = self.0.iter().map(|word| word.trailing_zeros() / 8).sum();
-            message.field(tag, &words.as_flattened()[..40 - padding as usize]);
+            let last = self.0.iter().rposition(|&word| word != 0).unwrap_or(0);
+            let length = 8 * (last + 1) - self.0[last].trailing_zeros() as usize / 8;
+            message.field(tag, &words.as_flattened()[..length]);
         }
     }
 

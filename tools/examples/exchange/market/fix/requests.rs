@@ -273,6 +273,7 @@ pub(super) fn check_fields(message: Message<'_>, others: &[u32]) -> Result<(), R
 
 /// Whether the exchange honours a field of an order, or the field cannot change the order's terms.
 /// Ignoring any other field could trade on terms that the sender did not mean.
+#[inline]
 fn is_supported(field: Field<'_>) -> bool {
     match field.tag {
         15 | 120 => field.value == b"USD", // Currency, SettlCurrency

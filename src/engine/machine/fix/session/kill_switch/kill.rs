@@ -13,7 +13,7 @@ use crate::fix::session::dialling::dial::SUSPENDED;
 use crate::fix::session::dialling::initiator::{Initiator, Kept};
 use crate::fix::session::frozen::answers_replace;
 use crate::fix::session::outbound::orders::NOTICES_MAX;
-use crate::fix::session::outbound::queue::{OUTPUT_BYTES_MAX, Priority};
+use crate::fix::session::outbound::queue::{OUTPUT_BYTES_MAX, Priority, label};
 use crate::fix::session::turn::Turn;
 use crate::fix::session::{Application, Sessions};
 use crate::fix::wire::{SOH, find_field};
@@ -58,7 +58,12 @@ pub(in crate::fix::session) fn meaning(cancel: &[u8]) -> String {
         |field: &&[u8]| ![b"11=", b"58=", b"60="].iter().any(|it| field.starts_with(*it));
     let mut meaning = String::with_capacity(cancel.len());
     for field in cancel.split(|&byte| byte == SOH).filter(is_shared) {
-        meaning.extend(field.escape_ascii().map(char::from));
+        match str::from_utf8(field) {
+            Ok(text) if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'=') => {
+                meaning.push_str(text);
+            }
+            _ => meaning.push_str(&label(field)),
+        }
         meaning.push('|');
     }
     meaning.pop();
@@ -161,6 +166,9 @@ impl Sessions {
 
     /// Takes the steps that are due for the orders in doubt, and arranges to be called again for the rest.
     fn resolve_doubts<M: Machine>(&mut self, cx: &mut Cx<'_, M>, name: IdentityName) {
+        if self.initiator.register.next_due(name).is_none() {
+            return;
+        }
         // The answers that a queued cancel or a resend will bring may settle them.
         if self.initiator.has_waiting_cancel(name) || self.has_gap(name) {
             return;

@@ -44,8 +44,11 @@ struct Entry {
 
 #[derive(Clone)]
 enum Change {
-    /// A copy was added, and `unasked` had this value.
-    Added(u64),
+    /// This many copies were added, before which `unasked` had this value.
+    Added {
+        count: usize,
+        unasked: u64,
+    },
     Removed {
         index: usize,
         entry: Entry,
@@ -91,10 +94,11 @@ impl Copies {
     ) -> Totals {
         let party = self.parties.entry(name).or_insert_with(|| PartyCopies::new(name));
         let before = party.totals.unasked;
-        self.undo.push((
-            name,
-            if copy.is_some() { Change::Added(before) } else { Change::Unasked(before) },
-        ));
+        match self.undo.last_mut() {
+            _ if copy.is_none() => self.undo.push((name, Change::Unasked(before))),
+            Some((last, Change::Added { count, .. })) if *last == name => *count += 1,
+            _ => self.undo.push((name, Change::Added { count: 1, unasked: before })),
+        }
         party.totals.unasked += weight;
         self.hash = self.hash.wrapping_add(party.unasked_hash(weight));
         if let Some((number, fields)) = copy {
@@ -199,12 +203,14 @@ impl Replicated for Copies {
         while let Some((name, change)) = self.undo.pop() {
             let party = self.parties.get_mut(&name).expect("counterparties are never removed");
             match change {
-                Change::Added(unasked) => {
+                Change::Added { count, unasked } => {
                     party.totals.unasked = unasked;
-                    let Entry { place, .. } = party.entries.pop_back().expect("it was added");
-                    party.totals.count -= 1;
-                    party.totals.bytes -= place.len() as u64;
-                    party.buffer.truncate(place.start);
+                    for _ in 0..count {
+                        let Entry { place, .. } = party.entries.pop_back().expect("it was added");
+                        party.totals.count -= 1;
+                        party.totals.bytes -= place.len() as u64;
+                        party.buffer.truncate(place.start);
+                    }
                 }
                 Change::Removed { index, entry } => {
                     party.totals.count += 1;

@@ -144,7 +144,9 @@ impl Sessions {
         if *self.initiator.intake.collecting.get() != Some(to) {
             return false;
         }
-        if fields.len() > BODY_BYTES_MAX || self.initiator.priority(to, fields) == Priority::Order {
+        let is_order = !fields.starts_with(b"35=F\x01")
+            && self.initiator.priority(to, fields) == Priority::Order;
+        if is_order || fields.len() > BODY_BYTES_MAX {
             self.finish_collecting(cx, to);
             return false;
         }

@@ -47,6 +47,11 @@ impl Sessions {
         message: &Outgoing,
         keeps_copy: bool,
     ) {
+        let kind = message.kind();
+        let is_application = !is_session_message(kind) && kind != b"j";
+        if is_application && self.collect(cx, to, message.as_bytes(), !keeps_copy) {
+            return;
+        }
         if self
             .parties
             .get(&to)
@@ -54,10 +59,8 @@ impl Sessions {
         {
             self.reset(cx, to);
         }
-        let kind = message.kind();
         let copy =
             |time, offered_at| Kept { time, offered_at, fields: Bytes(message.as_bytes().into()) };
-        let is_application = !is_session_message(kind) && kind != b"j";
         if self.initiator.line(to).is_some() {
             if is_application {
                 return self.submit(cx, to, message, !keeps_copy);

@@ -12,9 +12,9 @@ use crate::fix::session::kill_switch::register::{Number, Rules};
 use crate::fix::session::layer::logout::Phase;
 use crate::fix::session::turn::Turn;
 use crate::fix::session::{Application, Sessions, publish};
-use crate::fix::value::to_buffer;
+use crate::fix::value::Buffer;
 use crate::fix::wire::{SOH, find_field};
-use crate::fix::{BODY_BYTES_MAX, Outgoing, tag};
+use crate::fix::{BODY_BYTES_MAX, FieldValue, Outgoing, tag};
 use crate::service::{Context, IdentityName, Rejection, StreamName};
 use crate::typed::{Cx, Machine};
 use quorate_base::types::Timestamp;
@@ -275,9 +275,6 @@ impl Sessions {
         is_transient: bool,
     ) {
         let fields = message.as_bytes();
-        if self.collect(cx, to, fields, is_transient) {
-            return;
-        }
         if self.initiator.register.has(to) {
             self.initiator.register.enter(to, fields, Rules::of(cx));
         }
@@ -351,6 +348,9 @@ impl Sessions {
 
     /// Gives up the orders that are stale or suspended, and lets the cancels behind them advance.
     pub(in crate::fix::session) fn expire_queued(&mut self, name: IdentityName, now: Timestamp) {
+        if self.initiator.queue.is_empty() {
+            return;
+        }
         let is_withdrawn = self.is_suspended(name);
         let mut never_sent = None;
         while let Some((place, copy)) = self.initiator.head(name, Priority::Order) {
@@ -386,6 +386,9 @@ impl Sessions {
         cx: &mut Cx<'_, M>,
         to: IdentityName,
     ) {
+        if self.initiator.queue.is_empty() && self.initiator.first_undelivered(to).is_none() {
+            return;
+        }
         let now = cx.time;
         let resumes_at = loop {
             self.expire_queued(to, now);
@@ -431,8 +434,9 @@ impl Sessions {
             self.initiator.chain_transmitted(to, &copy.fields.0);
         }
         self.parties.update(&to, |party| party.sent = number);
-        let message = Outgoing { bytes: to_buffer(&copy.fields.0[..]) };
-        publish(cx, to, &to_buffer(Stored::encode(&message, number, copy.time)));
+        let mut record = Buffer::new();
+        Stored::encode_fields(&copy.fields.0, number, copy.time).append_to_buffer(&mut record);
+        publish(cx, to, &record);
         self.initiator.use_rate(to, 1, cx.time);
         if is_transient {
             return self.initiator.release(to, Some(&copy));

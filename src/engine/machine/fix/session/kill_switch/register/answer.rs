@@ -70,7 +70,7 @@ impl<'a> Answer<'a> {
         let is_rejected = [tag::EXEC_TYPE, tag::ORD_STATUS].map(|tag| message.text(tag));
         let is_rejected = refers != Refers::Status && is_rejected.contains(&Some("8"));
         let own_tag = if is_reject { tag::BUSINESS_REJECT_REF_ID } else { tag::CL_ORD_ID };
-        let number = message.number(tag::REF_SEQ_NUM).filter(|_| is_reject);
+        let number = is_reject.then(|| message.number(tag::REF_SEQ_NUM)).flatten();
         Self {
             message,
             own_id: message.get(own_tag).map(text),
@@ -103,10 +103,10 @@ impl<'a> Answer<'a> {
 
     /// Whether it may be the first answer to a new order.
     fn may_answer_new_order(&self) -> bool {
-        let is_first = matches!(self.message.text(tag::EXEC_TYPE), Some("0" | "A"));
+        let is_first = || matches!(self.message.text(tag::EXEC_TYPE), Some("0" | "A"));
         matches!(self.refers, Refers::Entry | Refers::Unstated)
             && self.original.is_none()
-            && (self.is_refusal || is_first)
+            && (self.is_refusal || is_first())
     }
 }
 
@@ -128,10 +128,11 @@ impl Register {
             return effect;
         }
         let mut is_private = false;
-        let mut orders = self.find(party, &answer, now);
+        let by_venue = self.orders_with(party, answer.order_id.as_ref().map(Key::venue));
+        let mut orders = self.find(party, &answer, &by_venue, now);
         // The register may have one order twice, if a cancel has named it only by its `OrderID`.
         if !answer.is_refusal && answer.refers != Refers::Status {
-            let mut nameless = self.orders_with(party, answer.order_id.as_ref().map(Key::venue));
+            let mut nameless = by_venue;
             nameless.retain(|it| {
                 !orders.contains(it) && self.order(party, *it).is_some_and(Order::is_nameless)
             });
@@ -141,8 +142,8 @@ impl Register {
             is_private |= self.take_for_order(party, serial, &answer, now);
         }
         // The reports of a mass status request belong to the service.
-        let is_listed = message.get(tag::MASS_STATUS_REQ_ID).is_some();
-        if is_private && !is_listed { Effect::Private } else { Effect::None }
+        let is_listed = || message.get(tag::MASS_STATUS_REQ_ID).is_some();
+        if is_private && !is_listed() { Effect::Private } else { Effect::None }
     }
 
     fn take_for_order(
@@ -178,7 +179,13 @@ impl Register {
 
     /// Returns the order that the message names, if it is clear which. Only the refusal of a cancel that
     /// has named several orders is about all of them.
-    fn find(&self, party: IdentityName, answer: &Answer<'_>, now: Timestamp) -> Vec<u64> {
+    fn find(
+        &self,
+        party: IdentityName,
+        answer: &Answer<'_>,
+        by_venue: &[u64],
+        now: Timestamp,
+    ) -> Vec<u64> {
         let own = answer.own_id.as_ref();
         let original = answer.original.as_ref();
         let order = |serial: &u64| self.order(party, *serial);
@@ -186,10 +193,10 @@ impl Register {
         if !numbered.is_empty() {
             return numbered;
         }
-        let by_probe = self.orders_with(party, own.map(Key::probe));
+        let by_probe = || self.orders_with(party, own.map(Key::probe));
         let mut by_own = self.orders_with(party, own.map(Key::client));
         if answer.may_answer_new_order()
-            && (by_probe.is_empty() || !answer.is_refusal || answer.refers == Refers::Entry)
+            && (!answer.is_refusal || answer.refers == Refers::Entry || by_probe().is_empty())
         {
             // The reject of a duplicate has the `OrderID` of the earlier order, so that must not decide.
             let is_new = |it: &Order| it.ids[0].is(own) && it.ids[0].unanswered_since.is_some();
@@ -200,10 +207,10 @@ impl Register {
                 return vec![*serial];
             }
         }
+        let by_probe = by_probe();
         by_own.retain(|serial| !by_probe.contains(serial));
         by_own.extend(by_probe);
         let by_original = self.orders_with(party, original.map(Key::client));
-        let by_venue = self.orders_with(party, answer.order_id.as_ref().map(Key::venue));
         let has_name = |it: &Order| it.has_id(own) || it.has_id(original);
         let is_asked_by_venue = |it: &Order| {
             it.answered_probe(answer).is_some_and(|probe| probe.order_id == answer.order_id)
@@ -212,7 +219,7 @@ impl Register {
         let fits = |it: &Order| is_event || has_name(it) || is_asked_by_venue(it);
         // Only its `OrderID` still leads to an order whose `ClOrdID` has been used again.
         let is_identified = matches!(by_venue[..], [only] if order(&only).is_some_and(fits));
-        let mut sets = [by_own, by_original, by_venue];
+        let mut sets = [by_own, by_original, by_venue.to_vec()];
         if is_identified {
             sets.reverse();
         }

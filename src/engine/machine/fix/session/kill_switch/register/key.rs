@@ -87,6 +87,17 @@ impl Key {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fix::session::dialling::initiator::Kept;
+    use crate::typed::Types;
+
+    /// The tracer knows two of their parts by the path of their module.
+    #[test]
+    fn index_and_copies_need_no_trial_decoding() {
+        let mut types = Types::default();
+        types.stored::<(u32, Key, u64)>();
+        types.stored::<Kept>();
+        assert_eq!(types.trusted().len(), 2);
+    }
 
     #[test]
     fn ids_of_any_length_get_keys_of_their_own() {

@@ -153,7 +153,10 @@ impl Entry {
 
 /// Keeps each byte as one character, so that a status request can repeat any id exactly.
 fn text(bytes: &[u8]) -> String {
-    bytes.iter().copied().map(char::from).collect()
+    match str::from_utf8(bytes) {
+        Ok(text) if text.is_ascii() => text.to_owned(),
+        _ => bytes.iter().copied().map(char::from).collect(),
+    }
 }
 
 /// `OrderID` is required in many messages that have no order, and is then `NONE`.
@@ -199,19 +202,12 @@ impl Register {
         }
     }
 
-    fn between(
-        &self,
-        party: IdentityName,
-        first: Key,
-        last: Key,
-    ) -> impl DoubleEndedIterator<Item = u64> {
-        let line = self.line(party);
-        self.index.range((line, first, 0)..=(line, last, u64::MAX)).map(|(key, ())| key.2)
-    }
-
     /// The serials with this key, oldest first.
-    fn holders(&self, party: IdentityName, key: Key) -> impl DoubleEndedIterator<Item = u64> {
-        self.between(party, key, key)
+    fn holders(&self, party: IdentityName, key: Key) -> impl Iterator<Item = u64> {
+        let line = self.line(party);
+        // An upper bound would take a second search.
+        let keys = self.index.range((line, key, 0)..).map(|(found, ())| found);
+        keys.take_while(move |found| found.0 == line && found.1 == key).map(|found| found.2)
     }
 
     fn shelved(
@@ -220,8 +216,10 @@ impl Register {
         first: Shelf,
         last: Shelf,
     ) -> impl DoubleEndedIterator<Item = u64> {
-        let start = Key::Shelf { shelf: first, place: 0 };
-        self.between(party, start, Key::Shelf { shelf: last, place: u64::MAX })
+        let line = self.line(party);
+        let start = (line, Key::Shelf { shelf: first, place: 0 }, 0);
+        let end = (line, Key::Shelf { shelf: last, place: u64::MAX }, u64::MAX);
+        self.index.range(start..=end).map(|(key, ())| key.2)
     }
 
     /// The first orders with this key, or with an alias that has it.

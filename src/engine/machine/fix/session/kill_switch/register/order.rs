@@ -392,6 +392,9 @@ impl Order {
 
     /// Finds the request that the message refuses, or the status request that it answers.
     fn subject(&self, answer: &Answer<'_>) -> Option<Subject> {
+        if !answer.is_refusal && answer.refers != Refers::Status {
+            return None;
+        }
         let own = answer.own_id.as_ref();
         let probe =
             |test: &dyn Fn(&Probe) -> bool| self.probes.iter().position(test).map(Subject::Probe);
@@ -415,7 +418,6 @@ impl Order {
         });
         numbered.or_else(|| match answer.refers {
             Refers::Status => status(),
-            _ if !answer.is_refusal => None,
             Refers::Cancel => cancel().or_else(echoed),
             Refers::Entry => entry(),
             Refers::Unstated => cancel().or_else(entry).or_else(unknown).or_else(echoed),

@@ -3,7 +3,7 @@
 use super::order::{GIVEN_UP, Id, Order, PLACEHOLDER, Probe, ProbeKind, QUEUED, Wait};
 use super::{HOLDERS_MAX, Item, Key, Number, Register, Rules, Shelf, order_id, text};
 use crate::fix::order_state::states_one_day;
-use crate::fix::value::{number, split_once};
+use crate::fix::value::{Buffer, number, split_once};
 use crate::fix::wire::SOH;
 use crate::fix::{OrderState, tag};
 use crate::service::IdentityName;
@@ -36,11 +36,21 @@ struct Field<'a> {
 
 impl<'a> Request<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        let fields = bytes.split(|&byte| byte == SOH).filter_map(|whole| {
-            let (tag, value) = split_once(whole, b'=')?;
-            Some(Field { tag: u32::try_from(number(tag)?).ok()?, value, whole })
-        });
-        Self { bytes, fields: fields.collect() }
+        let mut request = Self { bytes, fields: smallvec::SmallVec::new() };
+        for whole in bytes.split(|&byte| byte == SOH) {
+            let field = match *whole {
+                // Most tags of an order have two digits.
+                [tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'=', ref value @ ..] => {
+                    Some((u32::from((tens - b'0') * 10 + (ones - b'0')), value))
+                }
+                _ => split_once(whole, b'=')
+                    .and_then(|(tag, value)| Some((u32::try_from(number(tag)?).ok()?, value))),
+            };
+            if let Some((tag, value)) = field {
+                request.fields.push(Field { tag, value, whole });
+            }
+        }
+        request
     }
 
     pub(super) fn get(&self, tag: u32) -> Option<&'a [u8]> {
@@ -65,7 +75,7 @@ impl<'a> Request<'a> {
     }
 
     fn description(&self, rules: Rules) -> String {
-        let mut description = String::new();
+        let mut description = Buffer::new();
         let mut sides = 0;
         for field in &self.fields {
             sides += u32::from(field.tag == tag::SIDE);
@@ -77,8 +87,8 @@ impl<'a> Request<'a> {
                 }
             };
             if is_repeated {
-                description.extend(field.whole.iter().copied().map(char::from));
-                description.push(SOH.into());
+                description.extend_from_slice(field.whole);
+                description.extend_from_slice(&[SOH]);
             }
         }
         // A venue that requires `OrigClOrdID` in a cancel requires `ClOrdID` in a status request.
@@ -86,9 +96,9 @@ impl<'a> Request<'a> {
             && self.get(tag::ORIG_CL_ORD_ID).is_some()
             && self.names().0.is_none()
         {
-            description.push_str(PLACEHOLDER);
+            description.extend_from_slice(PLACEHOLDER.as_bytes());
         }
-        description
+        text(&description)
     }
 }
 

@@ -97,7 +97,9 @@ impl Register {
         &self,
         party: IdentityName,
     ) -> Option<(Timestamp, u64)> {
-        let line = self.line(party);
+        // Only the orders on this shelf have a time.
+        let line =
+            self.tallies.get(&party).filter(|it| it.sizes[Shelf::Awaited as usize] > 0)?.line;
         let last = (line, Key::Due(Timestamp(u64::MAX)), u64::MAX);
         match self.index.range((line, Key::Due(Timestamp(0)), 0)..=last).next()? {
             ((_, Key::Due(time), serial), ()) => Some((*time, *serial)),
