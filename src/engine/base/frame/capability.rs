@@ -120,8 +120,6 @@ capabilities! {
     ShortEnvelope = 11;
     /// The kill switch tells an unknown order from a refused request, and counts the service's own status requests.
     ExactAnswers = 11;
-    /// The kill switch stores the service's cancels, and follows a few of them in each transaction.
-    GradualCancels = 11;
 }
 
 impl Capability {

@@ -386,7 +386,7 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
         Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),
         Request::CheckSchedule if turn.has_line() => {
             turn.change_line(|line| line.wake_at = None);
-            turn.service.sessions().step_intake(turn.cx, turn.name);
+            turn.service.sessions().step_command(turn.cx, turn.name);
             turn.handle_held();
             turn.finish_logout();
         }

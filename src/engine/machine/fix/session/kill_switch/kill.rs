@@ -12,6 +12,7 @@ use crate::fix::outlet::may_cancel;
 use crate::fix::session::dialling::dial::SUSPENDED;
 use crate::fix::session::dialling::initiator::{Initiator, Kept};
 use crate::fix::session::frozen::answers_replace;
+use crate::fix::session::outbound::intake::STEP_MESSAGES;
 use crate::fix::session::outbound::orders::NOTICES_MAX;
 use crate::fix::session::outbound::queue::{OUTPUT_BYTES_MAX, Priority, label};
 use crate::fix::session::turn::Turn;
@@ -103,7 +104,8 @@ impl Initiator {
     /// Has the operator wait for the unanswered cancels.
     fn start_wait(&mut self, name: IdentityName, rules: Rules, now: Timestamp) {
         self.await_cancels(name, true);
-        self.register.start_wait(name, now);
+        let entries_max = if rules == Rules::Exact { STEP_MESSAGES } else { usize::MAX };
+        self.register.start_wait(name, entries_max, now);
         self.intake.start_wait(name);
         // The queue may also hold mass cancels. The register follows the others already.
         let has_register = self.register.has(name);
@@ -162,6 +164,16 @@ impl Sessions {
             line.kill.is_watching
                 && (self.initiator.awaits_venue(name) || self.initiator.has_waiting_cancel(name))
         })
+    }
+
+    /// Does the next part of an operator's command for many orders.
+    pub(in crate::fix::session) fn step_command<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        name: IdentityName,
+    ) {
+        self.initiator.register.ask_again(name, STEP_MESSAGES, cx.time);
+        self.step_intake(cx, name);
     }
 
     /// Takes the steps that are due for the orders in doubt, and arranges to be called again for the rest.
@@ -310,7 +322,7 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Logs a suspended session out once its cancels are answered.
     pub(in crate::fix::session) fn continue_kill(&mut self) {
         let name = self.name;
-        self.service.sessions().wake_for_intake(self.cx, name);
+        self.service.sessions().wake_for_step(self.cx, name);
         self.review_verdict();
         if self.service.sessions().is_logged_on(name) {
             self.service.sessions().resolve_doubts(self.cx, name);

@@ -16,7 +16,6 @@ use crate::fix::session::kill_switch::register::Rules;
 use crate::fix::value::Buffer;
 use crate::service::{IdentityName, Rejection};
 use crate::typed::{Cell, Cx, Machine, Map};
-use quorate_base::frame::levels::Capability;
 use quorate_base::types::Timestamp;
 
 /// The messages that one transaction queues. Unit tests need several steps for few orders.
@@ -124,7 +123,7 @@ impl Sessions {
         cx: &Cx<'_, M>,
         name: IdentityName,
     ) {
-        if cx.has(Capability::GradualCancels)
+        if Rules::of(cx) == Rules::Exact
             && self.initiator.register.has(name)
             && self.initiator.head(name, Priority::Order).is_none()
         {
@@ -181,15 +180,15 @@ impl Sessions {
             self.initiator.admit(name);
             self.release_queued(cx, name);
         }
-        self.wake_for_intake(cx, name);
+        self.wake_for_step(cx, name);
     }
 
-    pub(in crate::fix::session) fn wake_for_intake<M: Machine>(
+    pub(in crate::fix::session) fn wake_for_step<M: Machine>(
         &mut self,
         cx: &mut Cx<'_, M>,
         name: IdentityName,
     ) {
-        if self.initiator.can_admit(name) {
+        if self.initiator.can_admit(name) || self.initiator.register.is_asking_again(name) {
             let now = cx.time;
             self.wake(cx, name, now);
         }

@@ -37,6 +37,9 @@ crate::state! {
         entries: Map<(IdentityName, u64), Entry>,
         /// The serials, under [`Tally::line`] and each of their entry's keys.
         index: OrderedMap<(u32, Key, u64), ()>,
+        /// The first and the last place of the refused entries that a command has yet to ask about again.
+        /// It is empty between transactions below feature level 11.
+        reasks: Map<IdentityName, (u64, u64)>,
     }
 }
 
@@ -78,7 +81,7 @@ enum Item {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::fix::session) enum Rules {
     Level10,
-    /// Those of [`Capability::ExactAnswers`].
+    /// Those of [`Capability::ExactAnswers`]. A command for many orders then also takes several transactions.
     Exact,
 }
 
@@ -181,6 +184,7 @@ impl Register {
             self.put(party, serial, None);
         }
         self.tallies.remove(&party);
+        self.reasks.remove(&party);
     }
 
     fn tally(&self, party: IdentityName) -> Tally {

@@ -16,7 +16,8 @@ impl Register {
         let tally = self.tallies.get(&party)?;
         // An entry that was dropped can get no proof.
         let refused = tally.sizes[Shelf::Refused as usize] + u64::from(tally.has_overflowed);
-        Some((tally.sizes[Shelf::Awaited as usize] + refused, refused))
+        let open = tally.sizes[Shelf::Awaited as usize] + refused;
+        Some((open, if self.is_asking_again(party) { 0 } else { refused }))
     }
 
     /// Their names, those of the refused ones first. It does not allocate.
@@ -33,22 +34,51 @@ impl Register {
         })
     }
 
-    /// A command begins. It waits for the unanswered cancels too, and asks again about the refused ones.
-    pub(in crate::fix::session) fn start_wait(&mut self, party: IdentityName, now: Timestamp) {
+    /// A command begins. It waits for the unanswered cancels too, and asks again about the refused ones,
+    /// at first about `entries_max` of them.
+    pub(in crate::fix::session) fn start_wait(
+        &mut self,
+        party: IdentityName,
+        entries_max: usize,
+        now: Timestamp,
+    ) {
         self.tallies.update(&party, |tally| tally.has_overflowed = false);
-        let followed = self.shelved(party, Shelf::Followed, Shelf::Followed);
-        let all = followed.chain(self.shelved(party, Shelf::Refused, Shelf::Refused));
-        for serial in all.collect::<Vec<_>>() {
-            self.change(party, serial, |order| {
-                let cancel = order.probes.iter().rfind(|probe| probe.is_cancel());
-                let expected_until = cancel.map_or(now, |it| it.sent_at + OrderState::ANSWER_TIME);
-                order.wait = Wait::Doubted(expected_until);
-            });
+        for serial in self.shelved(party, Shelf::Followed, Shelf::Followed).collect::<Vec<_>>() {
+            self.change(party, serial, |order| order.start_wait(now));
+        }
+        self.reasks.insert(party, (0, self.tally(party).clock));
+        self.ask_again(party, entries_max, now);
+    }
+
+    /// Whether the last command has refused entries left for [`Register::ask_again`].
+    pub(in crate::fix::session) fn is_asking_again(&self, party: IdentityName) -> bool {
+        self.reasks.contains_key(&party)
+    }
+
+    /// Has the operator wait again for the next entries that were refused before the command.
+    pub(in crate::fix::session) fn ask_again(
+        &mut self,
+        party: IdentityName,
+        entries_max: usize,
+        now: Timestamp,
+    ) {
+        let Some((first, last)) = self.reasks.remove(&party) else { return };
+        let line = self.line(party);
+        let bound = |place, serial| (line, Key::Shelf { shelf: Shelf::Refused, place }, serial);
+        let mut refused = self.index.range(bound(first, 0)..=bound(last, u64::MAX));
+        let serials: Vec<_> = refused.by_ref().take(entries_max).map(|(key, ())| key.2).collect();
+        let next = refused.map(|(key, ())| key.1).next();
+        if let Some(Key::Shelf { place, .. }) = next {
+            self.reasks.insert(party, (place, last));
+        }
+        for serial in serials {
+            self.change(party, serial, |order| order.start_wait(now));
         }
     }
 
     /// The operator waits no longer. With `has_ended`, the service has said that its orders have ended.
     pub(in crate::fix::session) fn end_wait(&mut self, party: IdentityName, has_ended: bool) {
+        self.reasks.remove(&party);
         self.tallies.update(&party, |tally| tally.has_overflowed = false);
         for serial in self.shelved(party, Shelf::Awaited, Shelf::Refused).collect::<Vec<_>>() {
             let changed = self.change(party, serial, |order| {
@@ -146,6 +176,11 @@ impl Register {
 }
 
 impl Order {
+    fn start_wait(&mut self, now: Timestamp) {
+        let cancel = self.probes.iter().rfind(|probe| probe.is_cancel());
+        self.wait = Wait::Doubted(cancel.map_or(now, |it| it.sent_at + OrderState::ANSWER_TIME));
+    }
+
     fn ask(&mut self, now: Timestamp) -> Vec<Outgoing> {
         self.probes.retain(|probe| !probe.is_status());
         let ids: Vec<Id> = self.ids.iter().filter(|id| !id.is_struck).cloned().collect();

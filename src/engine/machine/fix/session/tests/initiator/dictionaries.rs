@@ -108,10 +108,11 @@ fn request(dictionary: &Dictionary, kind: &str, extent: Extent) -> Option<String
 
 /// Cancels with `cancel`, and returns the status requests that follow when the venue is silent.
 fn status_requests(line: &mut Line, cancel: &str) -> Vec<String> {
+    let before = line.cluster.messages().len();
     line.tell(&Command::CancelWith(cancel.into()));
     line.operate(Action::Cancel);
     line.wait(30_000);
-    let sent = line.cluster.messages().iter().filter_map(|it| Stored::read(&it.bytes));
+    let sent = line.cluster.messages()[before..].iter().filter_map(|it| Stored::read(&it.bytes));
     let text = |it: Stored<'_>| String::from_utf8_lossy(it.fields).replace('\x01', "|");
     sent.filter(|it| it.kind == b"H").map(|it| format!("35=H|34=1|{}", text(it))).collect()
 }

@@ -38,7 +38,7 @@ impl Line {
         {
             let before = self.work();
             self.request(Request::CheckSchedule);
-            most = most.max(self.work() - before);
+            most = most.max(self.work().saturating_sub(before));
         }
         most
     }
@@ -69,6 +69,33 @@ fn no_entry_of_a_kill_follows_more_than_a_step_of_cancels() {
         }
         assert!(line.has_succeeded() && line.has_sent_logout());
     }
+}
+
+#[test]
+fn repeated_kill_asks_about_the_refused_orders_in_steps() {
+    let mut line = line(11, None);
+    line.cancel_with_one_each(ORDERS);
+    line.operate(Action::Kill);
+    line.follow_wakes();
+    for id in 0..ORDERS {
+        line.receive_next(&format!("35=9|11=c{id}|41={id}|39=0|434=1"));
+    }
+    assert_eq!(line.shown().refused, ORDERS as u64);
+    // The service does not repeat its cancels.
+    line.cancel_with_one_each(0);
+    let asked = |line: &Line| {
+        let sent = line.cluster.messages().iter().filter_map(|it| Stored::read(&it.bytes));
+        sent.filter(|it| it.kind == b"H" && !it.fields.is_empty()).count()
+    };
+    line.operate(Action::Kill);
+    assert_eq!((asked(&line), line.shown().refused), (STEP_MESSAGES, 0));
+    line.follow_wakes();
+    assert_eq!(asked(&line), ORDERS);
+    for id in 0..ORDERS {
+        assert!(!line.has_succeeded());
+        line.receive_next(&format!("35=8|11={id}|150=I|39=4"));
+    }
+    assert!(line.has_succeeded());
 }
 
 #[test]
