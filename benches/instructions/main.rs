@@ -8,6 +8,7 @@
 //! threads or randomness, so the counts are repeatable.
 
 mod copies;
+mod dialled;
 mod group;
 #[allow(dead_code, unused_imports, clippy::similar_names)] // without a harness, its tests are left out
 #[path = "../../tools/examples/exchange/market/mod.rs"]
@@ -17,7 +18,17 @@ mod numbering;
 mod operations;
 mod orders;
 mod payments;
+#[allow(dead_code)] // only its orders are counted
+#[path = "../../tools/examples/router/service/mod.rs"]
+mod router;
 mod transfers;
+
+/// The router signs no Logon here, because there is no gateway.
+mod logon {
+    pub(crate) fn sign(_: &mut quorate::fix::Logon) -> Result<(), quorate::fix::LogonError> {
+        Err("no gateway runs in this benchmark".into())
+    }
+}
 
 use std::collections::BTreeMap;
 use std::env;

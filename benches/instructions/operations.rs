@@ -181,6 +181,12 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         times: 1_600,
         run: orders::fix,
     },
+    Operation {
+        name: "dialled order",
+        what: "Send an order in the router example, and apply its acceptance and its fill",
+        times: 10_000,
+        run: crate::dialled::orders,
+    },
 ];
 
 fn commit(times: u64) {

@@ -14,10 +14,10 @@ use crate::counted;
 use crate::market::ouch::Request;
 use crate::market::{Command, Exchange, OPERATOR};
 
-const START: Timestamp = Timestamp(1_893_456_000_000_000_000);
+pub(crate) const START: Timestamp = Timestamp(1_893_456_000_000_000_000);
 /// The cluster time between two entries, in nanoseconds.
-const STEP_NS: u64 = 200_000;
-const TIME: &str = "20300101-00:00:00.000";
+pub(crate) const STEP_NS: u64 = 200_000;
+pub(crate) const TIME: &str = "20300101-00:00:00.000";
 
 struct Market {
     state: State<Exchange>,
