@@ -207,6 +207,14 @@ impl Sessions {
     }
 }
 
+fn ask_for_cancels<A: Application>(turn: &mut Turn<'_, '_, A>) -> Ending {
+    let mut ending = Ending::Done;
+    turn.service.sessions().start_collecting(turn.cx, turn.name);
+    turn.with_headroom(|turn| ending = turn.cancel());
+    turn.service.sessions().finish_collecting(turn.cx, turn.name);
+    ending
+}
+
 impl<A: Application> Turn<'_, '_, A> {
     /// Has the service cancel its orders, and follows those cancels.
     pub(in crate::fix::session) fn cancel_on_line(&mut self) -> Ending {
@@ -233,16 +241,8 @@ impl<A: Application> Turn<'_, '_, A> {
         let initiator = &mut self.service.sessions().initiator;
         initiator.start_verdict(name, self.cx.time);
         initiator.start_wait(name, Rules::of(self.cx), self.cx.time);
-        let ending = if is_postponed { Ending::Done } else { self.ask_for_cancels() };
+        let ending = if is_postponed { Ending::Done } else { ask_for_cancels(self) };
         self.change_line(|line| line.kill.is_watching = is_suspended);
-        ending
-    }
-
-    fn ask_for_cancels(&mut self) -> Ending {
-        let mut ending = Ending::Done;
-        self.service.sessions().start_collecting(self.cx, self.name);
-        self.with_headroom(|turn| ending = turn.cancel());
-        self.service.sessions().finish_collecting(self.cx, self.name);
         ending
     }
 
@@ -342,7 +342,7 @@ impl<A: Application> Turn<'_, '_, A> {
             |kill: Kill| kill.is_watching && kill.must_repeat && (is_quiet || is_answered(kill));
         if sessions.initiator.kill(name).is_some_and(is_due) && !self.may_lack_reports() {
             self.change_line(|line| line.kill.must_repeat = false);
-            self.ask_for_cancels();
+            ask_for_cancels(self);
             self.review_verdict();
             self.service.sessions().resolve_doubts(self.cx, name);
         }
