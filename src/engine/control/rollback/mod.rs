@@ -60,6 +60,8 @@ pub(crate) struct Own {
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
     heard_at: Option<Nanos>,
+    /// The position in its last report.
+    position: Position,
     /// Its process that this node has last examined, and the result.
     examined: u64,
     set_back: Option<Incarnation>,
@@ -89,6 +91,9 @@ pub struct RollbackWatch {
     is_suspect: bool,
     is_set_back: bool,
     leaving_since: Option<Nanos>,
+    /// This node's position at two times that are `IDLE_NS` apart, the older first.
+    earlier: [Position; 2],
+    sampled_at: Nanos,
     peers: [Peer; NODES_MAX],
 }
 
@@ -105,6 +110,8 @@ impl RollbackWatch {
             is_suspect,
             is_set_back: false,
             leaving_since: None,
+            earlier: [Position(0); 2],
+            sampled_at: Nanos(0),
             peers: [Peer::default(); NODES_MAX],
         }
     }
@@ -161,6 +168,7 @@ impl RollbackWatch {
             peer.awaits_count = None;
         }
         peer.heard_at = Some(now);
+        peer.position = report.mark.progress.position;
         peer.set_back = self.notes.marks[index]
             .filter(|mark| report.is_behind(mark))
             .map(|mark| mark.incarnation);
@@ -234,13 +242,19 @@ impl RollbackWatch {
             self.notes.count = self.notes.count.saturating_add(1);
             outputs.push(Output::Store(Record::PeerNotes));
         }
+        if now.since(self.sampled_at) >= IDLE_NS {
+            self.earlier = [self.earlier[1], own.position];
+            self.sampled_at = now;
+        }
         let due = members.filter_map(|node| {
             let index = usize::from(node.0);
             let peer = self.peers.get(index)?;
             let next = self.compose(peer, own, true);
             let is_urgent = (next.leaves, next.has_stored, next.mark.progress.count)
                 != (peer.sent.leaves, peer.sent.has_stored, peer.sent.mark.progress.count);
-            let pause_ns = if next != peer.sent || next.asks { REPORT_NS } else { IDLE_NS };
+            // A member that is over a second behind may need all of a narrow link for its catch-up.
+            let has_news = next != peer.sent && peer.position >= self.earlier[0];
+            let pause_ns = if has_news || next.asks { REPORT_NS } else { IDLE_NS };
             let is_due = is_urgent || peer.sent_at.is_none_or(|at| now.since(at) >= pause_ns);
             is_due.then(|| (node, self.report(now, index, own, true)))
         });

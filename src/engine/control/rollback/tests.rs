@@ -280,6 +280,24 @@ fn idle_member_reports_once_a_second_and_asks_nothing() {
 }
 
 #[test]
+fn member_that_lags_gets_one_report_a_second() {
+    for (keeps_up, expected) in [(true, 30), (false, 3)] {
+        let mut pair = Pair::running();
+        let mut sent_at = Vec::new();
+        for step in 0..600 {
+            pair.volumes[0].tail = pair.volumes[0].tail.plus(64);
+            if keeps_up {
+                pair.volumes[1].tail = pair.volumes[0].tail;
+            }
+            pair.run(10);
+            sent_at.extend(pair.watch(0).peers[1].sent_at.filter(|_| step >= 300));
+        }
+        sent_at.dedup();
+        assert!((expected..=expected + 1).contains(&sent_at.len()), "{sent_at:?}");
+    }
+}
+
+#[test]
 fn stop_waits_for_a_member_that_runs_until_that_has_written() {
     let mut pair = Pair::running();
     let now = pair.now;
