@@ -221,6 +221,8 @@ pub const LANE_PIECE_BYTES: u64 = 128 * 1024;
 pub const LANE_PIECES_MAX: usize = 16;
 /// Bytes of them.
 pub const LANE_AHEAD_BYTES: u64 = LANE_PIECES_MAX as u64 * LANE_PIECE_BYTES;
+/// The most TCP connections over which a node fetches one transfer from a distant source.
+pub const CATCH_UP_CONNECTIONS_MAX: usize = 32;
 /// Default of what a node sends in a second to those who catch up, in bytes, besides what the log grows by: at twice as
 /// much, clients of a group on two shared CPUs notice it.
 pub const CATCH_UP_BYTES_PER_SECOND_DEFAULT: u64 = 16 * 1024 * 1024;

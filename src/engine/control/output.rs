@@ -28,7 +28,12 @@ pub enum Output {
     Chunk(LogChunk),
     Send(SocketAddr, Datagram),
     /// Send a catch-up request. It may be lost.
-    Ask(NodeId, CatchUpRequest),
+    Ask {
+        to: NodeId,
+        request: CatchUpRequest,
+        /// The receiver accepts several connections.
+        is_parallel: bool,
+    },
     /// Answer a peer's divergence query, after completing the answer from the log files.
     Answer(NodeId, MatchAnswer),
     /// Look up how much of a snapshot has been fetched, for the request with this number.

@@ -58,6 +58,7 @@ impl Plan {
             self.priorities[first] = self.priorities[first].max(1);
         }
         self.sites = true;
+        self.site_link_ns = LINK_NS;
         self.site_period_ns = self.pick("site-period", &[400, 1000]) * Nanos::MILLISECOND;
         self.chaos_ns = self.chaos_ns.min(10 * Nanos::SECOND);
         self.allow_member_changes();
@@ -87,7 +88,7 @@ impl Plan {
     pub(crate) fn site_link_ns(&self, from: Endpoint, to: Endpoint) -> u64 {
         let (Endpoint::Node(from), Endpoint::Node(to)) = (from, to) else { return 0 };
         let crosses = self.sites && self.observers[from] != self.observers[to];
-        if crosses { LINK_NS / self.pace } else { 0 }
+        if crosses { self.site_link_ns / self.pace } else { 0 }
     }
 }
 

@@ -15,6 +15,7 @@ use crate::world::{Event, World};
 use quorate_base::link::{LogChunk, MatchReply};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Generation, Nanos, NodeId, Position};
+use quorate_control::catch_up::parallel::ParallelOutput;
 use quorate_control::catch_up::wire::{self, CatchUpError, CatchUpNodes, ReadingEnd};
 use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpRequest, MatchAnswer, RangeRequest, Source,
@@ -62,6 +63,7 @@ impl World {
         &mut self,
         from: usize,
         to: usize,
+        index: usize,
         end: ReadingEnd,
         bytes: &[u8],
     ) -> Result<(), Violation> {
@@ -81,7 +83,7 @@ impl World {
             Err(CatchUpError::Generation(_)) => {
                 self.trace
                     .line(self.now, || format!("node {to}: node {from} is of another generation"));
-                self.break_connection(from, to, end);
+                self.break_connection(from, to, index, end);
                 return Ok(());
             }
             other => {
@@ -89,30 +91,36 @@ impl World {
                 return Err(Violation::new("catch_up_frame", text));
             }
         };
-        self.catch_up_arrives(from, to, message);
+        self.catch_up_arrives(from, to, index, message);
         Ok(())
     }
 
     /// Tells the requester soon that the connection has broken on which `from` has sent to `to`.
-    fn break_connection(&mut self, from: usize, to: usize, end: ReadingEnd) {
+    fn break_connection(&mut self, from: usize, to: usize, index: usize, end: ReadingEnd) {
         const BREAK_NS: u64 = 20 * Nanos::MILLISECOND;
         let at = self.now.plus(self.random.below(BREAK_NS));
         let message = CatchUpMessage::Broken;
         let event = match end {
-            ReadingEnd::Source => Event::CatchUp { from: to, to: from, message },
-            ReadingEnd::Asker => Event::CatchUp { from, to, message },
+            ReadingEnd::Source => Event::CatchUp { from: to, to: from, index, message },
+            ReadingEnd::Asker => Event::CatchUp { from, to, index, message },
         };
         self.schedule(at, event);
     }
 
     /// Queues a catch-up message for the node, or drops it if the node is down or the queue full.
-    pub(crate) fn catch_up_arrives(&mut self, from: usize, to: usize, message: CatchUpMessage) {
+    pub(crate) fn catch_up_arrives(
+        &mut self,
+        from: usize,
+        to: usize,
+        index: usize,
+        message: CatchUpMessage,
+    ) {
         const WAITING_MAX: usize = 64;
         let machine = &mut self.machines[to];
         if machine.is_down() || machine.catch_up_inbox.len() >= WAITING_MAX {
             return;
         }
-        machine.catch_up_inbox.push_back((from, message));
+        machine.catch_up_inbox.push_back((from, index, message));
         if machine.repairing.is_some() {
             self.wake_repair(to);
         } else {
@@ -123,28 +131,22 @@ impl World {
     /// Handles a node's queued catch-up messages. Range and snapshot requests are served from disk.
     pub(crate) fn receive_catch_up(&mut self, node: usize) -> Result<(), Violation> {
         let messages = core::mem::take(&mut self.machines[node].catch_up_inbox);
-        for (from, message) in messages {
+        for (from, index, message) in messages {
             let peer = NodeId(from as u16);
             match message {
                 CatchUpMessage::Request(CatchUpRequest::Match(question)) => {
                     self.handle_catch_up_input(node, CatchUpInput::Asked { asker: peer, question });
                 }
                 CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
-                    self.process(node).serving.queue(peer, Wanted::Range(range));
+                    self.process(node).serving.queue(peer, index, Wanted::Range(range));
                 }
                 CatchUpMessage::Request(CatchUpRequest::Snapshot(request)) => {
-                    self.process(node).serving.queue(peer, Wanted::Snapshot(request));
+                    self.process(node).serving.queue(peer, index, Wanted::Snapshot(request));
                 }
-                CatchUpMessage::Answer(CatchUpAnswer::Part { number, piece })
-                    if !self.process(node).repairs.has_asked(number) =>
-                {
-                    self.take_snapshot(node, number, &piece)?;
-                }
-                CatchUpMessage::Answer(mut answer) => {
-                    if let CatchUpAnswer::Match(answer) = &mut answer {
-                        answer.reply = self.own(node, answer.reply);
-                    }
-                    self.handle_catch_up_input(node, CatchUpInput::Answered { from: peer, answer });
+                CatchUpMessage::Answer(answer) => {
+                    let now = self.now;
+                    self.process(node).parallel.answered(now, peer, index, answer);
+                    drive_parallel(self, node)?;
                 }
                 CatchUpMessage::Order { number, text } => {
                     self.operator.keys.lend().receive_key_order(self, node, peer, number, &text)?;
@@ -159,7 +161,12 @@ impl World {
                     self.handle_catch_up_input(node, CatchUpInput::Arriving(peer));
                 }
                 CatchUpMessage::Broken => {
-                    self.handle_catch_up_input(node, CatchUpInput::Broken(peer));
+                    let now = self.now;
+                    self.process(node).parallel.broken(now, peer, index);
+                    if index == 0 {
+                        self.handle_catch_up_input(node, CatchUpInput::Broken(peer));
+                    }
+                    drive_parallel(self, node)?;
                 }
             }
         }
@@ -237,38 +244,89 @@ impl World {
         self.send_catch_up(node, to, &CatchUpMessage::Answer(CatchUpAnswer::Match(answer)));
     }
 
-    /// Sends a catch-up message. Half of the losses also report a broken connection to the requester.
+    /// Sends a catch-up message on the requester's first connection.
     pub(crate) fn send_catch_up(&mut self, from: usize, to: NodeId, message: &CatchUpMessage) {
-        if self.paths.blocks_catch_up {
-            return;
-        }
-        let (end, message) = match message.clone() {
-            CatchUpMessage::Request(it) => (ReadingEnd::Source, wire::CatchUpMessage::Request(it)),
-            CatchUpMessage::Answer(it) => (ReadingEnd::Asker, wire::CatchUpMessage::Answer(it)),
-            CatchUpMessage::Order { number, text } => {
-                (ReadingEnd::Source, wire::CatchUpMessage::Order { number, text })
+        send_on_connection(self, from, to, 0, message);
+    }
+}
+
+/// Sends a request of a transfer to a node that accepts several connections.
+pub(crate) fn ask_in_parallel(
+    world: &mut World,
+    node: usize,
+    to: NodeId,
+    request: CatchUpRequest,
+) -> Result<(), Violation> {
+    let now = world.now;
+    world.process(node).parallel.ask(now, to, request);
+    drive_parallel(world, node)
+}
+
+fn drive_parallel(world: &mut World, node: usize) -> Result<(), Violation> {
+    while let Some(output) = world.process(node).parallel.poll() {
+        match output {
+            ParallelOutput::Send(to, index, request) => {
+                send_on_connection(world, node, to, index, &CatchUpMessage::Request(request));
             }
-            CatchUpMessage::Said { number, text } => {
-                (ReadingEnd::Asker, wire::CatchUpMessage::Said { number, text })
+            ParallelOutput::Answer(_, CatchUpAnswer::Part { number, piece })
+                if !world.process(node).repairs.has_asked(number) =>
+            {
+                world.take_snapshot(node, number, &piece)?;
             }
-            CatchUpMessage::Arriving | CatchUpMessage::Broken => unreachable!("no node sends it"),
-        };
-        let mut bytes = Vec::new();
-        wire::encode(&mut bytes, &message, to, &self.catch_up_nodes(from));
-        let bytes: Rc<[u8]> = bytes.into();
-        let to = usize::from(to.0);
-        let ends = (Endpoint::Node(from), Endpoint::Node(to));
-        let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);
-        if deliveries.iter().all(Option::is_none) && self.random.below(2) == 0 {
-            self.break_connection(from, to, end);
-        }
-        for delivery in deliveries.into_iter().flatten() {
-            let at = self.paths.order_frame(&self.plan, from, to, self.now.plus(delivery.after_ns));
-            let passage = self.paths.narrow.queue_frame(at, (from, to), bytes.len());
-            for at in passage.parts() {
-                self.schedule(at, Event::CatchUp { from, to, message: CatchUpMessage::Arriving });
+            ParallelOutput::Answer(from, mut answer) => {
+                if let CatchUpAnswer::Match(answer) = &mut answer {
+                    answer.reply = world.own(node, answer.reply);
+                }
+                world.handle_catch_up_input(node, CatchUpInput::Answered { from, answer });
             }
-            self.schedule(passage.end, Event::Frame { from, to, end, bytes: Rc::clone(&bytes) });
+            ParallelOutput::Tell(input) => world.handle_catch_up_input(node, input),
         }
+    }
+    Ok(())
+}
+
+/// Sends a catch-up message on the connection with this index.
+/// Half of the losses also report a broken connection to the requester.
+pub(crate) fn send_on_connection(
+    world: &mut World,
+    from: usize,
+    to: NodeId,
+    index: usize,
+    message: &CatchUpMessage,
+) {
+    if world.paths.blocks_catch_up {
+        return;
+    }
+    let (end, message) = match message.clone() {
+        CatchUpMessage::Request(it) => (ReadingEnd::Source, wire::CatchUpMessage::Request(it)),
+        CatchUpMessage::Answer(it) => (ReadingEnd::Asker, wire::CatchUpMessage::Answer(it)),
+        CatchUpMessage::Order { number, text } => {
+            (ReadingEnd::Source, wire::CatchUpMessage::Order { number, text })
+        }
+        CatchUpMessage::Said { number, text } => {
+            (ReadingEnd::Asker, wire::CatchUpMessage::Said { number, text })
+        }
+        CatchUpMessage::Arriving | CatchUpMessage::Broken => unreachable!("no node sends it"),
+    };
+    let mut bytes = Vec::new();
+    wire::encode(&mut bytes, &message, to, &world.catch_up_nodes(from));
+    let bytes: Rc<[u8]> = bytes.into();
+    let to = usize::from(to.0);
+    let ends = (Endpoint::Node(from), Endpoint::Node(to));
+    let deliveries = world.paths.draw_deliveries(&mut world.random, &world.plan, ends, true);
+    if deliveries.iter().all(Option::is_none) && world.random.below(2) == 0 {
+        world.break_connection(from, to, index, end);
+    }
+    for delivery in deliveries.into_iter().flatten() {
+        let at = world.paths.order_frame(&world.plan, from, to, world.now.plus(delivery.after_ns));
+        let passage = world.paths.narrow.queue_frame(at, (from, to), index, bytes.len());
+        for at in passage.parts() {
+            world.schedule(
+                at,
+                Event::CatchUp { from, to, index, message: CatchUpMessage::Arriving },
+            );
+        }
+        world
+            .schedule(passage.end, Event::Frame { from, to, index, end, bytes: Rc::clone(&bytes) });
     }
 }

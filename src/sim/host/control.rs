@@ -324,7 +324,10 @@ impl World {
                 }
                 Output::Chunk(chunk) => self.pass_chunk(node, chunk),
                 Output::Send(to, datagram) => self.send_datagram(node, to, &datagram)?,
-                Output::Ask(to, request) => {
+                Output::Ask { to, request, is_parallel: true } => {
+                    super::catch_up::ask_in_parallel(self, node, to, request)?;
+                }
+                Output::Ask { to, request, is_parallel: false } => {
                     self.send_catch_up(node, to, &CatchUpMessage::Request(request));
                 }
                 Output::Answer(to, answer) => self.answer_divergence_query(node, to, answer),

@@ -54,6 +54,7 @@ use quorate_base::types::{
     Applied, Commit, CutEpoch, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId,
     Position, Timestamp,
 };
+use quorate_control::catch_up::parallel::ParallelFetch;
 use quorate_control::controller::Controller;
 use quorate_control::election::CoreStatus;
 use quorate_control::forced_recovery::online::Request;
@@ -157,6 +158,7 @@ pub(crate) struct Process {
     pub(crate) clock_guard: ClockGuard,
     pub(crate) outgoing: Outgoing<MemoryFile>,
     pub(crate) serving: Serving,
+    pub(crate) parallel: ParallelFetch,
     /// The name of the last requested member change.
     pub(crate) change: Option<&'static str>,
     /// The control thread's copy of the locations.
@@ -291,7 +293,7 @@ pub(crate) struct Machine {
     /// Datagrams that wait at the control thread's socket.
     pub(crate) control_datagrams: VecDeque<Rc<[u8]>>,
     /// Received catch-up messages, each with its sender.
-    pub(crate) catch_up_inbox: VecDeque<(usize, CatchUpMessage)>,
+    pub(crate) catch_up_inbox: VecDeque<(usize, usize, CatchUpMessage)>,
     /// When each thread runs next.
     pub(crate) wake_at: [Nanos; 4],
     /// By thread: it does not run before this time.
@@ -701,6 +703,7 @@ impl Machine {
             incoming: Incoming::new(incoming_settings(plan)).reserving(plan.log_reserve()),
             outgoing: Outgoing::new(incoming_settings(plan)),
             serving: Serving::new(plan),
+            parallel: ParallelFetch::default(),
             worker: Worker::of(plan, self, &shared, &floor, &skipped),
             skipped,
             change: None,

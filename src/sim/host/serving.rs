@@ -9,7 +9,7 @@ use crate::world::plan::Plan;
 use quorate_base::types::NodeId;
 use quorate_control::catch_up::outage::Outage;
 use quorate_control::catch_up::pace::Pace;
-use quorate_control::catch_up::{CatchUpAnswer, RangeRequest, SnapshotRequest, Source};
+use quorate_control::catch_up::{RangeRequest, SnapshotRequest, Source};
 
 /// A request that is served from the disk.
 #[derive(Clone, Copy)]
@@ -21,7 +21,7 @@ pub(crate) enum Wanted {
 pub(crate) struct Serving {
     pace: Pace<NodeId>,
     outage: Outage,
-    queued: VecDeque<(NodeId, Wanted)>,
+    queued: VecDeque<(NodeId, usize, Wanted)>,
 }
 
 impl Serving {
@@ -33,8 +33,8 @@ impl Serving {
         }
     }
 
-    pub(crate) fn queue(&mut self, peer: NodeId, wanted: Wanted) {
-        self.queued.push_back((peer, wanted));
+    pub(crate) fn queue(&mut self, peer: NodeId, index: usize, wanted: Wanted) {
+        self.queued.push_back((peer, index, wanted));
     }
 }
 
@@ -46,7 +46,7 @@ impl World {
         let source = Source::of(process.shared.words());
         process.serving.pace.log_ends_at(now, source.committed.0);
         process.serving.outage.observe(now, process.shared.words());
-        while let Some(&(peer, wanted)) = self.process(node).serving.queued.front() {
+        while let Some(&(peer, index, wanted)) = self.process(node).serving.queued.front() {
             let serving = &mut self.process(node).serving;
             let is_limited = match wanted {
                 Wanted::Range(range) => serving.outage.limits(now, Some(range.purpose)),
@@ -61,15 +61,17 @@ impl World {
                 Wanted::Range(range) => self.serve(node, source, &range),
                 Wanted::Snapshot(request) => self.serve_snapshot(node, &request),
             };
-            let bytes = match &answer {
-                CatchUpAnswer::Bytes { bytes, .. } => bytes.len(),
-                CatchUpAnswer::Part { piece, .. } => piece.bytes.len(),
-                CatchUpAnswer::Match(_) | CatchUpAnswer::Gone { .. } => 0,
-            };
+            let bytes = answer.payload_bytes();
             if is_limited {
                 self.process(node).serving.pace.spend(now, peer, bytes as u64);
             }
-            self.send_catch_up(node, peer, &CatchUpMessage::Answer(answer));
+            super::catch_up::send_on_connection(
+                self,
+                node,
+                peer,
+                index,
+                &CatchUpMessage::Answer(answer),
+            );
         }
     }
 }

@@ -134,7 +134,7 @@ impl World {
 
     fn receive_repair_messages(&mut self, node: usize, machine: &mut StartupRepair) {
         let local = self.machines[node].clock.local(self.now);
-        for (from, message) in core::mem::take(&mut self.machines[node].catch_up_inbox) {
+        for (from, index, message) in core::mem::take(&mut self.machines[node].catch_up_inbox) {
             let from = NodeId(from as u16);
             let answer = match message {
                 CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
@@ -162,7 +162,13 @@ impl World {
             };
             let served = matches!(&answer, CatchUpAnswer::Bytes { bytes, .. } if !bytes.is_empty());
             self.coverage.hit("served-before-start", served.into());
-            self.send_catch_up(node, from, &CatchUpMessage::Answer(answer));
+            super::catch_up::send_on_connection(
+                self,
+                node,
+                from,
+                index,
+                &CatchUpMessage::Answer(answer),
+            );
         }
     }
 
@@ -170,7 +176,8 @@ impl World {
     fn ask_for_repair(&mut self, node: usize, to: NodeId, request: CatchUpRequest) {
         let peer = usize::from(to.0);
         if self.machines[peer].is_down() {
-            let refused = Event::CatchUp { from: peer, to: node, message: CatchUpMessage::Broken };
+            let refused =
+                Event::CatchUp { from: peer, to: node, index: 0, message: CatchUpMessage::Broken };
             self.schedule(self.now.plus(TURN_NS), refused);
         } else {
             self.send_catch_up(node, to, &CatchUpMessage::Request(request));

@@ -129,7 +129,7 @@ impl NarrowLink {
         let trial = self.trial.take().expect("the trial has begun");
         world.plan.think_ns = trial.think_ns;
         world.plan.command_bytes_max = trial.command_bytes_max;
-        world.paths.narrow.node = None;
+        world.paths.narrow.far = 0..0;
         world.paths.narrow.set_tcp_path(0, 0);
         world.allow_commands(0);
         true
@@ -143,7 +143,7 @@ fn begin_link_trial(world: &mut World) -> Option<Trial> {
     let others = (0..world.plan.nodes).filter(|node| *node != leader && world.belongs(*node));
     let others: Vec<_> = others.filter(is_spare).collect();
     let node = *others.get(world.operator.random.below(others.len().max(1) as u64) as usize)?;
-    world.paths.narrow.node = Some(node);
+    world.paths.narrow.far = node..node + 1;
     if world.plan.observers[node] {
         world.paths.narrow.set_tcp_path(2 * world.plan.far.0, world.plan.far.1);
     }

@@ -23,12 +23,12 @@ const FAR: usize = 2;
 /// The fastest growth of the log that is cheap to simulate, in bytes a second.
 const GROWTH_MAX: u64 = 600_000;
 /// The time in which the cluster starts, and the member learns its link.
-const START_NS: u64 = 6 * Nanos::SECOND;
-const LOOK_NS: u64 = 5 * MS;
+pub(super) const START_NS: u64 = 6 * Nanos::SECOND;
+pub(super) const LOOK_NS: u64 = 5 * MS;
 /// The share of a link that is left after the headers and the heartbeats.
-const PAYLOAD_PERCENT: u64 = 88;
+pub(super) const PAYLOAD_PERCENT: u64 = 88;
 /// A row ends at this multiple of its goal, if the member has not caught up by then.
-const PATIENCE: u64 = 4;
+pub(super) const PATIENCE: u64 = 4;
 
 /// Which node fails when the member returns.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -143,7 +143,7 @@ impl SetUp {
     fn world_at_return(&self) -> World {
         let plan = self.plan();
         let mut world = World::new(&plan, false);
-        world.paths.narrow = NarrowLink::of(&plan, Some(FAR), self.link);
+        world.paths.narrow = NarrowLink::of(&plan, FAR..FAR + 1, self.link);
         world.clients[0].queries = false;
         world.begin();
         run_until(&mut world, Nanos(START_NS / 2));
@@ -188,7 +188,7 @@ impl SetUp {
                 commits.pop_front();
             }
             let is_over = match self.failure {
-                Failure::None => follows_at(&world, commits[0]),
+                Failure::None => follows_at(&world, FAR, commits[0]),
                 Failure::Follower | Failure::Leader => commit > tail,
             };
             if is_over {
@@ -204,14 +204,14 @@ impl SetUp {
     }
 }
 
-fn highest_commit(world: &World) -> Position {
+pub(super) fn highest_commit(world: &World) -> Position {
     let processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
     processes.map(|process| process.core.observe().commit.0).max().unwrap_or_default()
 }
 
 /// Whether the member takes the leader's stream, and has the log up to `position`.
-fn follows_at(world: &World, position: Position) -> bool {
-    let seen = world.machines[FAR].process.as_ref().map(|process| process.core.observe());
+pub(super) fn follows_at(world: &World, node: usize, position: Position) -> bool {
+    let seen = world.machines[node].process.as_ref().map(|process| process.core.observe());
     seen.is_some_and(|seen| {
         seen.doing == RoleState::Follows { matched: true } && seen.tail.position >= position
     })
@@ -247,6 +247,7 @@ impl fmt::Display for SetUp {
 
 #[test]
 fn catch_up_is_as_quick_as_recorded() {
-    let rows: Vec<_> = (0..ROWS).map(|seed| SetUp::draw(seed).row()).collect();
+    let mut rows: Vec<_> = (0..ROWS).map(|seed| SetUp::draw(seed).row()).collect();
+    rows.extend(super::sites::rows());
     table::check("catch-up", &rows);
 }

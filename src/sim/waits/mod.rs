@@ -7,6 +7,7 @@
 mod admission;
 mod catch_up;
 mod failover;
+mod sites;
 mod table;
 
 use crate::faults::{Fault, Strike};

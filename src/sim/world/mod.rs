@@ -94,9 +94,9 @@ pub(crate) enum Event {
     /// A datagram between control threads arrives.
     Control { to: usize, bytes: Rc<[u8]> },
     /// A catch-up message arrives.
-    CatchUp { from: usize, to: usize, message: CatchUpMessage },
+    CatchUp { from: usize, to: usize, index: usize, message: CatchUpMessage },
     /// A frame arrives on a catch-up connection, at this end of it.
-    Frame { from: usize, to: usize, end: ReadingEnd, bytes: Rc<[u8]> },
+    Frame { from: usize, to: usize, index: usize, end: ReadingEnd, bytes: Rc<[u8]> },
     /// Injects a random fault and schedules the next one.
     Drawn(Strike),
     /// Injects a fault that was scheduled in advance, for example by a story or script.
@@ -323,9 +323,11 @@ impl World {
         match event {
             Event::Arrive { from, to, bytes } => self.arrive(from, to, bytes),
             Event::Control { to, bytes } => self.control_arrives(to, bytes),
-            Event::CatchUp { from, to, message } => self.catch_up_arrives(from, to, message),
-            Event::Frame { from, to, end, bytes } => {
-                return self.frame_arrives(from, to, end, &bytes);
+            Event::CatchUp { from, to, index, message } => {
+                self.catch_up_arrives(from, to, index, message)
+            }
+            Event::Frame { from, to, index, end, bytes } => {
+                return self.frame_arrives(from, to, index, end, &bytes);
             }
             Event::Drawn(strike) => {
                 self.draw_strike();

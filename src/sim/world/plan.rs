@@ -115,6 +115,8 @@ pub struct Plan {
     pub sites: bool,
     /// The time between two site switches in a full-length run, ns.
     pub(crate) site_period_ns: u64,
+    /// The delay in each direction between the sites in a full-length run, ns.
+    pub(crate) site_link_ns: u64,
     /// Whether there is a designated primary.
     pub solo: bool,
     /// Which of the two nodes that is.
@@ -225,6 +227,7 @@ impl Plan {
             members_change: false,
             sites: false,
             site_period_ns: Nanos::SECOND,
+            site_link_ns: 0,
             solo: false,
             designated_primary: NodeId(0),
             stops: false,

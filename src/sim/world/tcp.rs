@@ -3,7 +3,7 @@
 use super::plan::MILLION;
 use quorate_base::types::Nanos;
 
-const SEGMENT_BYTES: u64 = 1448;
+pub(super) const SEGMENT_BYTES: u64 = 1448;
 /// RFC 6928.
 const INITIAL_WINDOW_BYTES: u64 = 10 * SEGMENT_BYTES;
 /// The largest send buffer of Linux by default.
@@ -11,8 +11,9 @@ const WINDOW_BYTES_MAX: u64 = 4 << 20;
 /// A sender that has been idle for a retransmission timeout starts slowly again.
 const RESTART_NS: u64 = 200 * Nanos::MILLISECOND;
 
+#[derive(Clone)]
 pub(super) struct TcpSender {
-    round_trip_ns: u64,
+    pub(super) round_trip_ns: u64,
     /// The mean window that the losses allow.
     steady_bytes: u64,
     window_bytes: u64,
@@ -32,6 +33,16 @@ impl TcpSender {
     /// The time for `bytes` of a long transfer.
     pub(super) const fn steady_ns(&self, bytes: u64) -> u64 {
         bytes * self.round_trip_ns / self.steady_bytes
+    }
+
+    /// The bytes that it keeps under way while it has enough to send.
+    pub(super) const fn window_bytes(&self) -> u64 {
+        self.window_bytes
+    }
+
+    /// The loss at which a sender settles on this window, in parts per million.
+    pub(super) const fn loss_at(window_bytes: u64) -> u64 {
+        (1220 * SEGMENT_BYTES / window_bytes).pow(2)
     }
 
     /// Queues bytes. Returns when the window allows the last of them.

@@ -141,6 +141,57 @@ struct Proxy {
     ended: Arc<AtomicBool>,
 }
 
+/// Makes each connection slow by itself, as a long link with losses does: it carries one buffer in a round trip.
+/// Returns its address, and the bytes that have come back on each connection.
+fn distant(target: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<usize>>>) {
+    const ROUND_TRIP: Duration = Duration::from_millis(30);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let carried = Arc::<Mutex<Vec<usize>>>::default();
+    let counts = Arc::clone(&carried);
+    std::thread::spawn(move || {
+        for (index, asker) in listener.incoming().flatten().enumerate() {
+            counts.lock().unwrap().push(0);
+            let Ok(source) = TcpStream::connect(target) else { continue };
+            let forth = (asker.try_clone().unwrap(), source.try_clone().unwrap());
+            let counts = Arc::clone(&counts);
+            for stream in [&asker, &source] {
+                stream.set_nodelay(true).unwrap();
+            }
+            std::thread::spawn(move || carry(forth.0, forth.1, |_| false));
+            std::thread::spawn(move || {
+                carry(source, asker, |bytes| {
+                    std::thread::sleep(ROUND_TRIP);
+                    let mut counts = counts.lock().unwrap();
+                    counts[index] += bytes;
+                    index == 3 && counts[index] > 200_000
+                });
+            });
+        }
+    });
+    (address, carried)
+}
+
+#[test]
+fn distant_source_is_read_over_several_connections_of_which_one_breaks() {
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut caller = group.client("load");
+    group.load(&mut caller, 20, 64);
+    group.stop(2);
+    let before = tail(&group, 0);
+    caller.load(3000, 3000);
+    let range = (tail(&group, 0) - before) as usize;
+    let links = [0, 1].map(|node: usize| distant(group.nodes[0].settings.members[node].catch_up));
+    let [first, second] = [0, 1].map(|node| format!("members.{node}.catch_up={}", links[node].0));
+    group.start_node_with(2, &[&first, &second]);
+    group.wait("it has caught up", || group.events_with(2, "Q-1120") > 0);
+    let carried = links.map(|(_, counts)| counts.lock().unwrap().clone()).concat();
+    let with_pieces = carried.iter().filter(|bytes| **bytes > 128 * 1024).count();
+    assert!(with_pieces >= 3, "{carried:?}");
+    assert!(carried.iter().sum::<usize>() < range / 4 * 5, "{carried:?} for {range}");
+    finish(group, caller);
+}
+
 impl Proxy {
     fn to(targets: &[SocketAddr], cuts: Vec<u64>) -> Self {
         let (back, ended) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
@@ -193,11 +244,11 @@ impl Drop for Proxy {
     }
 }
 
-/// Copies until one side ends, or `cut` says so.
+/// Copies until one side ends, or `cut` says so before a write.
 fn carry(mut from: TcpStream, mut to: TcpStream, mut cut: impl FnMut(usize) -> bool) {
     let mut buffer = [0; 16 * 1024];
     while let Ok(count) = from.read(&mut buffer) {
-        if count == 0 || to.write_all(&buffer[..count]).is_err() || cut(count) {
+        if count == 0 || cut(count) || to.write_all(&buffer[..count]).is_err() {
             break;
         }
     }

@@ -108,6 +108,8 @@ capabilities! {
     DiskByDefault = 11;
     /// Members remember each other's progress, and notice a volume that was set back.
     RollbackWatch = 11;
+    /// A node serves a catch-up over several connections. Its own release decides that, and not the log.
+    ParallelCatchUp = 11;
     /// Members tell each other how far the readers of all streams have come.
     SharedReaders = 11;
     /// The cluster skips a command on which every member panics, and bars a client that keeps causing that.

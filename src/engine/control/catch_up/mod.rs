@@ -15,7 +15,8 @@
 //! A follower that is far behind takes these steps:
 //!
 //! 1. Its core learns that the leader's memory lacks its next entry, and leaves the stream (`replica/follower`).
-//! 2. `sources` chooses a peer, `protocol` answers for that peer, and `pace` limits the rate.
+//! 2. `sources` chooses a peer, `protocol` answers for that peer, and `pace` limits the rate. `parallel` opens
+//!    further connections to a distant peer, and `review` leaves a peer for a better one.
 //! 3. The core appends each piece (`replica/follower/transfer.rs`), and returns to the stream at the end.
 //! 4. If the peers have deleted that part of the log, `snapshot` fetches a snapshot instead.
 //! 5. The node then restarts, installs it (`journal/snapshot/incoming.rs`), and copies the log after it.
@@ -32,8 +33,11 @@
 pub mod outage;
 #[doc(hidden)]
 pub mod pace;
+#[doc(hidden)]
+pub mod parallel;
 mod protocol;
 pub mod rates;
+mod review;
 mod snapshot;
 mod sources;
 #[cfg(test)]
@@ -46,13 +50,14 @@ use std::sync::Arc;
 pub use self::protocol::{
     CatchUpAnswer, CatchUpRequest, MatchAnswer, RangeRequest, SnapshotRequest, Source,
 };
+use self::review::Review;
 pub use self::snapshot::Fetched;
 use self::snapshot::{Fetch, GoneSources};
 use self::sources::Sources;
 use crate::event::{CatchUpFailure, Event};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::limits::{
-    LANE_AHEAD_BYTES, LANE_MAILBOX_DEPTH, LANE_PIECE_BYTES, LANE_PIECES_MAX,
+    LANE_AHEAD_BYTES, LANE_MAILBOX_DEPTH, LANE_PIECE_BYTES, LANE_PIECES_MAX, WINDOW_BYTES_DEFAULT,
 };
 use quorate_base::link::{
     ControlToCore, LogChunk, MatchQuestion, MatchReply, Purpose, Recency, TransferNotice,
@@ -69,6 +74,8 @@ const NEXT_SOURCE_NS: u64 = 10 * Nanos::MILLISECOND;
 /// The first and the longest pause between two rounds, ns. A quorum may be waiting for this node.
 const PAUSE_MIN_NS: u64 = 100 * Nanos::MILLISECOND;
 const PAUSE_MAX_NS: u64 = Nanos::SECOND;
+/// The time between two questions to a relay that has nothing more yet, ns.
+const RELAY_POLL_NS: u64 = 100 * Nanos::MILLISECOND;
 /// The longest log sync, ns. Copied entries stay, and the next attempt continues after them.
 const SYNC_NS: u64 = 5 * Nanos::SECOND;
 
@@ -135,6 +142,13 @@ pub enum CatchUpInput {
     Arriving(NodeId),
     /// The connection to this node failed, so its outstanding requests are lost.
     Broken(NodeId),
+    /// The transfer has more connections, which need more requests.
+    Window {
+        /// The transfer number.
+        number: u64,
+        /// How many pieces it may request ahead.
+        pieces: usize,
+    },
     /// The result of storing a snapshot piece, or of looking for a partial snapshot.
     Fetched {
         /// The transfer number.
@@ -196,6 +210,11 @@ pub struct CatchUpMachine {
     behind: Option<Behind>,
     sources: Sources,
     gone: GoneSources,
+    review: Review,
+    /// As of the last review.
+    leader_commit: Position,
+    /// How far beyond its log a follower accepts the leader's stream.
+    stream_window_bytes: u64,
     /// The leader is asked for a snapshot before any peer is asked for its log.
     wants_snapshot: bool,
     /// The stall timeout of the next log sync, ns. It doubles after each timeout, so that a slow host succeeds.
@@ -309,6 +328,15 @@ struct Receiving {
     probe: Option<Position>,
     /// The transfer has come close to the end of the source's files, so its goal stays as it is.
     is_finishing: bool,
+    /// Nothing more is requested, because another source is to be tried.
+    is_leaving: bool,
+    /// The most pieces that are requested ahead of the core.
+    window: usize,
+    /// When the transfer set out for its present goal, and how long it took to reach the previous one.
+    lap_at: Nanos,
+    last_lap_ns: u64,
+    /// At the goal: when to ask the source where its log ends now.
+    ask_end_at: Option<Nanos>,
 }
 
 impl Receiving {
@@ -328,7 +356,36 @@ impl Receiving {
             lost_at: now,
             probe: None,
             is_finishing: false,
+            is_leaving: false,
+            window: LANE_PIECES_MAX,
+            lap_at: now,
+            last_lap_ns: u64::MAX,
+            ask_end_at: None,
         }
+    }
+
+    /// Whether the core has taken every piece that has arrived.
+    fn is_idle(&self) -> bool {
+        self.given.is_empty() && self.waiting.is_empty()
+    }
+
+    /// At the goal: whether the copy goes on to the source's new end. The stream is slow to fill a gap that exceeds
+    /// its window, so the copy goes on while the node `is_far` behind and the laps get shorter.
+    fn takes_another_lap(&mut self, now: Nanos, follows_relay: bool, is_far: bool) -> bool {
+        let lap_ns = now.since(self.lap_at);
+        let before_ns = core::mem::replace(&mut self.last_lap_ns, lap_ns);
+        self.ask_end_at = if follows_relay {
+            Some(now.plus(RELAY_POLL_NS))
+        } else {
+            (is_far && lap_ns < before_ns).then_some(now)
+        };
+        self.ask_end_at.is_some()
+    }
+
+    /// A request for no bytes, after all others.
+    fn probe(&mut self, number: u64, purpose: Purpose) -> CatchUpRequest {
+        self.probe = Some(self.asked);
+        CatchUpRequest::Range(RangeRequest { number, purpose, from: self.asked, to: self.asked })
     }
 
     /// Treats the outstanding requests as lost, and repeats them from time `at`.
@@ -342,7 +399,10 @@ impl Receiving {
 
     /// The position up to which bytes may be requested now.
     fn limit(&self, goal: Position) -> Position {
-        goal.min(self.received.plus(LANE_AHEAD_BYTES))
+        if self.is_leaving {
+            return self.asked;
+        }
+        goal.min(self.received.plus(self.window as u64 * LANE_PIECE_BYTES))
     }
 
     /// When the next timer fires.
@@ -351,7 +411,7 @@ impl Receiving {
         let again = self.again.unwrap_or(never);
         let ask = if self.asked < self.limit(goal) { self.hold_until } else { never };
         let lost = if self.asks.is_empty() { never } else { self.lost_at };
-        again.min(ask).min(lost)
+        again.min(ask).min(lost).min(self.ask_end_at.unwrap_or(never))
     }
 }
 
@@ -379,6 +439,9 @@ impl CatchUpMachine {
             behind: None,
             sources: Sources::new(own, nodes),
             gone: GoneSources::default(),
+            review: Review::default(),
+            leader_commit: Position(0),
+            stream_window_bytes: WINDOW_BYTES_DEFAULT,
             wants_snapshot: false,
             sync_stall_ns: SYNC_TIMEOUTS.stall_ns,
             held: VecDeque::new(),
@@ -395,6 +458,10 @@ impl CatchUpMachine {
         if let Some(sites) = list.sites() {
             self.sources.note_sites(|node| sites.of(node) != sites.of(own));
         }
+    }
+
+    pub(crate) const fn set_stream_window(&mut self, bytes: u64) {
+        self.stream_window_bytes = bytes;
     }
 
     /// The cluster has a leader again, so the timeouts of earlier log syncs no longer count.
@@ -424,6 +491,7 @@ impl CatchUpMachine {
             CatchUpInput::Answered { from, answer } => self.on_answer(now, from, answer),
             CatchUpInput::Arriving(node) => self.on_arriving(now, node),
             CatchUpInput::Broken(node) => self.on_broken(now, node),
+            CatchUpInput::Window { number, pieces } => self.on_window(number, pieces),
             CatchUpInput::Fetched { number, what } => self.on_fetched(now, number, what),
             CatchUpInput::NotInstalled => self.not_installed(now),
         }
@@ -628,13 +696,18 @@ impl CatchUpMachine {
     fn continue_transfer(&mut self, now: Nanos) {
         let Some(pull) = &mut self.pull else { return };
         let Step::Receiving(receiving) = &mut pull.step else { return };
-        let idle = receiving.given.is_empty() && receiving.waiting.is_empty();
-        if idle && receiving.tail >= pull.goal {
+        if receiving.is_idle() && receiving.tail >= pull.goal && receiving.ask_end_at.is_none() {
             let whole = receiving.tail == pull.goal;
-            return match pull.purpose {
-                Purpose::LeaderSync => self.end_sync(whole),
-                Purpose::CatchUp(_) | Purpose::Repair => self.caught_up(now),
-            };
+            if pull.purpose == Purpose::LeaderSync {
+                return self.end_sync(whole);
+            }
+            // A cluster that needs this node for its quorum commits nothing more, so that node is close too.
+            let is_close = self.leader_commit <= receiving.tail.plus(self.stream_window_bytes / 2);
+            let follows_relay = whole && self.sources.is_relay(pull.from);
+            let has_copied = pull.began < Some(receiving.tail);
+            if !receiving.takes_another_lap(now, follows_relay, has_copied && !is_close) {
+                return self.caught_up(now);
+            }
         }
         while receiving.given.len() < LANE_MAILBOX_DEPTH
             && receiving.again.is_none()
@@ -728,6 +801,17 @@ impl CatchUpMachine {
         let Some(pull) = &mut self.pull else { return };
         let Step::Receiving(receiving) = &mut pull.step else { return };
         if bytes.is_empty() && receiving.probe == Some(from) {
+            if receiving.ask_end_at.take().is_some() {
+                if end <= pull.goal {
+                    receiving.last_lap_ns = 0; // the source has no more
+                }
+                pull.goal = pull.goal.max(end);
+                pull.moved = now;
+                receiving.lap_at = now;
+                receiving.is_finishing = false;
+                receiving.clear_requests(now);
+                return self.continue_transfer(now);
+            }
             // If the answers before it have come, the silence was only TCP's own pause.
             if receiving.next < from {
                 receiving.clear_requests(now);
@@ -754,7 +838,7 @@ impl CatchUpMachine {
             }
         }
         let next = from == receiving.next;
-        if !next || bytes.is_empty() || receiving.waiting.len() >= LANE_PIECES_MAX {
+        if !next || bytes.is_empty() || receiving.waiting.len() >= receiving.window {
             // The piece is late, after a gap, or empty. Request the missing bytes again after a delay.
             if next || (from > receiving.next && !receiving.recovers) {
                 receiving.clear_requests(now.plus(RESEND_NS));
@@ -793,6 +877,14 @@ impl CatchUpMachine {
         }
         pull.moved = now;
         pull.has_broken = false;
+    }
+
+    fn on_window(&mut self, number: u64, pieces: usize) {
+        match self.pull.as_mut().filter(|_| number == self.number).map(|pull| &mut pull.step) {
+            Some(Step::Receiving(receiving)) => receiving.window = receiving.window.max(pieces),
+            Some(Step::Fetching(fetch)) => fetch.window = fetch.window.max(pieces),
+            Some(Step::Core | Step::Match(_)) | None => {}
+        }
     }
 
     fn on_broken(&mut self, now: Nanos, node: NodeId) {
@@ -847,14 +939,15 @@ impl CatchUpMachine {
                     if pull.purpose == Purpose::LeaderSync {
                         receiving.clear_requests(now);
                     } else {
-                        let at = receiving.asked;
-                        let range =
-                            RangeRequest { number, purpose: pull.purpose, from: at, to: at };
-                        self.outputs
-                            .push_back(CatchUpOutput::Ask(from, CatchUpRequest::Range(range)));
-                        receiving.probe = Some(at);
+                        let probe = receiving.probe(number, pull.purpose);
+                        self.outputs.push_back(CatchUpOutput::Ask(from, probe));
                         receiving.lost_at = now.plus(silence_ns);
                     }
+                }
+                if receiving.ask_end_at.is_some_and(|at| now >= at) {
+                    let probe = receiving.probe(number, pull.purpose);
+                    self.outputs.push_back(CatchUpOutput::Ask(from, probe));
+                    receiving.ask_end_at = Some(now.plus(silence_ns));
                 }
                 let limit = receiving.limit(pull.goal);
                 while now >= receiving.hold_until && receiving.asked < limit {
@@ -898,6 +991,7 @@ impl CatchUpMachine {
             return;
         }
         self.gone.failed(pull.from, matches!(pull.step, Step::Fetching(_)), why);
+        self.sources.note_failure(pull.from, behind.lowest);
         if self.sources.failed(pull.from) {
             behind.retry_at = now.plus(behind.pause_ns);
             behind.pause_ns = (2 * behind.pause_ns).min(PAUSE_MAX_NS);

@@ -77,6 +77,18 @@ pub enum CatchUpAnswer {
     },
 }
 
+impl CatchUpAnswer {
+    /// The bytes of log or of a snapshot that it carries.
+    #[must_use]
+    pub fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Bytes { bytes, .. } => bytes.len(),
+            Self::Part { piece, .. } => piece.bytes.len(),
+            Self::Match(_) | Self::Gone { .. } => 0,
+        }
+    }
+}
+
 /// See [`CatchUpAnswer::Match`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct MatchAnswer {

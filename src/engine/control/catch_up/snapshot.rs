@@ -180,6 +180,8 @@ pub(super) struct Fetch {
     /// The value of `asked` at the first of them.
     probed: u64,
     whole: bool,
+    /// The most outstanding requests.
+    pub(super) window: usize,
 }
 
 impl Fetch {
@@ -200,6 +202,7 @@ impl Fetch {
             probes: 0,
             probed: 0,
             whole: false,
+            window: LANE_PIECES_MAX,
         }
     }
 
@@ -223,7 +226,7 @@ impl Fetch {
     }
 
     fn wants_more(&self) -> bool {
-        let room = self.asks.len() < LANE_PIECES_MAX;
+        let room = self.asks.len() < self.window;
         let more = match self.position {
             None => self.asks.is_empty(),
             Some(_) => self.asked < self.total,

@@ -1,26 +1,46 @@
 //! Chooses the source of a catch-up. The peers take turns, and a failure counts only until the round ends.
 
+use core::cmp::Reverse;
+
 use crate::event::CatchUpFailure;
-use quorate_base::types::{Nanos, NodeId};
+use quorate_base::types::{Nanos, NodeId, Position};
 
 /// A node that has just started needs this long to hear the announcement of every running peer, ns.
 const LISTEN_NS: u64 = Nanos::SECOND;
+/// A relay that falls silent counts for this long, because it restarts to install a snapshot, ns.
+const RELAY_SILENCE_NS: u64 = 3 * Nanos::SECOND;
 
 /// The peers, starting with the next higher node id.
 #[derive(Clone, Debug)]
 pub(super) struct Sources {
+    own: NodeId,
     nodes: Vec<SourceState>,
     listens_since: Option<Nanos>,
 }
 
 #[derive(Clone, Debug)]
+#[allow(clippy::struct_excessive_bools)] // independent flags
 struct SourceState {
     node: NodeId,
     is_silent: bool,
     is_in_other_site: bool,
     has_had_turn: bool,
+    /// The end of its synced log, as last announced.
+    synced: Position,
+    /// When it last said that it fetches for this node's site.
+    relayed_at: Option<Nanos>,
+    /// In this catch-up: it has the log, but has failed to supply it.
+    is_spent: bool,
+    /// In this catch-up: the bytes a second at which it was too slow.
+    slow_rate: Option<u64>,
     /// The last reported failure, so that it is reported once.
     reported: Option<CatchUpFailure>,
+}
+
+impl SourceState {
+    fn offers(&self, wanted: Position) -> bool {
+        !self.is_silent && !self.is_spent && self.synced >= wanted
+    }
 }
 
 impl Sources {
@@ -32,23 +52,39 @@ impl Sources {
             is_silent: false,
             is_in_other_site: false,
             has_had_turn: false,
+            synced: Position(0),
+            relayed_at: None,
+            is_spent: false,
+            slow_rate: None,
             reported: None,
         };
-        Self { nodes: after.into_iter().chain(before).map(known).collect(), listens_since: None }
+        let nodes = after.into_iter().chain(before).map(known).collect();
+        Self { own, nodes, listens_since: None }
+    }
+
+    /// The peers that may be asked. While a neighbour relays, those of other sites may not.
+    fn usable(&self) -> impl Iterator<Item = &SourceState> {
+        let has_relay = self.nodes.iter().any(|known| known.relayed_at.is_some());
+        self.nodes.iter().filter(move |known| !(has_relay && known.is_in_other_site))
+    }
+
+    fn get(&mut self, node: NodeId) -> Option<&mut SourceState> {
+        self.nodes.iter_mut().find(|known| known.node == node)
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.nodes.iter().map(|known| known.node)
+        self.usable().map(|known| known.node)
     }
 
     pub(super) fn heard(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.nodes.iter().filter(|known| !known.is_silent).map(|known| known.node)
+        self.usable().filter(|known| !known.is_silent).map(|known| known.node)
     }
 
     pub(super) fn note_presence(&mut self, now: Nanos, is_present: impl Fn(NodeId) -> bool) {
         let has_listened = now.since(*self.listens_since.get_or_insert(now)) >= LISTEN_NS;
         for known in &mut self.nodes {
             known.is_silent = has_listened && !is_present(known.node);
+            known.relayed_at.take_if(|at| now.since(*at) >= RELAY_SILENCE_NS);
         }
     }
 
@@ -58,42 +94,101 @@ impl Sources {
         }
     }
 
+    pub(super) fn note_synced(&mut self, node: NodeId, position: Position) {
+        if let Some(known) = self.get(node) {
+            known.synced = position;
+        }
+    }
+
+    pub(super) fn note_relay(&mut self, node: NodeId, at: Option<Nanos>) {
+        if let Some(known) = self.get(node).filter(|known| !known.is_in_other_site) {
+            known.relayed_at = at;
+        }
+    }
+
+    /// `node` has failed to supply the log up to `wanted`.
+    pub(super) fn note_failure(&mut self, node: NodeId, wanted: Position) {
+        if let Some(known) = self.get(node) {
+            known.is_spent |= known.synced >= wanted;
+        }
+    }
+
+    /// Records that `node` is too slow. Returns whether a peer with the log up to `wanted` may be quicker.
+    pub(super) fn note_slow(&mut self, node: NodeId, rate: u64, wanted: Position) -> bool {
+        if let Some(known) = self.get(node) {
+            known.slow_rate = Some(rate);
+        }
+        let is_quicker =
+            |known: &SourceState| known.slow_rate.is_none_or(|it| it > rate + rate / 2);
+        self.usable().any(|known| known.offers(wanted) && is_quicker(known))
+    }
+
+    /// Whether a peer of this site has got the log up to `wanted`. It says so once for each.
+    pub(super) fn try_neighbour(&mut self, wanted: Position) -> bool {
+        let is_fit = |known: &&mut SourceState| {
+            !known.is_in_other_site && known.slow_rate.is_none() && known.offers(wanted)
+        };
+        let Some(known) = self.nodes.iter_mut().find(is_fit) else { return false };
+        known.is_spent = true;
+        true
+    }
+
+    pub(super) fn is_in_other_site(&self, node: NodeId) -> bool {
+        self.nodes.iter().any(|known| known.node == node && known.is_in_other_site)
+    }
+
+    pub(super) fn is_relay(&self, node: NodeId) -> bool {
+        self.nodes.iter().any(|known| known.node == node && known.relayed_at.is_some())
+    }
+
+    /// Whether a neighbour has more right to the link than this node, which `relays` or does not.
+    pub(super) fn has_prior_relay(&self, relays: bool) -> bool {
+        let mut others = self.nodes.iter().filter(|known| known.relayed_at.is_some());
+        others.any(|known| !relays || known.node < self.own)
+    }
+
     /// The peer whose turn it is. This node's own site comes first, because the link to another may be slow.
     /// The leader follows the other heard peers of its site, because it is the busiest.
+    /// Slow peers come next, the quickest first.
     /// Silent peers end the round, because a firewall may block only their control port.
     pub(super) fn next(&self, leader: NodeId) -> Option<NodeId> {
-        let waiting = self.nodes.iter().filter(|known| !known.has_had_turn);
-        Some(
-            waiting
-                .min_by_key(|known| {
-                    (known.is_silent, known.is_in_other_site, known.node == leader)
-                })?
-                .node,
-        )
+        let rank = |known: &&SourceState| {
+            let place = (known.relayed_at.is_none(), known.is_in_other_site, known.node == leader);
+            (known.has_had_turn, known.is_silent, known.slow_rate.map(Reverse), place)
+        };
+        Some(self.usable().min_by_key(rank)?.node)
     }
 
     /// Records a successful transfer.
     pub(super) fn served(&mut self, node: NodeId) {
         self.start_round();
-        for known in self.nodes.iter_mut().filter(|known| known.node == node) {
-            known.reported = None;
+        for known in &mut self.nodes {
+            known.is_spent = false;
+            known.slow_rate = None;
+            known.reported.take_if(|_| known.node == node);
         }
     }
 
     /// Ends the turn of `node`. Returns whether to pause: the round is over, or the node has failed
     /// twice in it, as the source of a snapshot can.
     pub(super) fn failed(&mut self, node: NodeId) -> bool {
-        let known = self.nodes.iter_mut().find(|known| known.node == node);
         let is_repeated =
-            known.is_some_and(|known| core::mem::replace(&mut known.has_had_turn, true));
-        let is_over = self.nodes.iter().all(|known| known.has_had_turn);
+            self.get(node).is_some_and(|known| core::mem::replace(&mut known.has_had_turn, true));
+        let is_over = self.usable().all(|known| known.has_had_turn);
         if is_over {
             self.start_round();
         }
         is_over || is_repeated
     }
 
-    fn start_round(&mut self) {
+    /// Starts a round without the peers that lack the log up to `wanted`.
+    pub(super) fn start_round_among(&mut self, wanted: Position) {
+        for known in &mut self.nodes {
+            known.has_had_turn = known.synced < wanted;
+        }
+    }
+
+    pub(super) fn start_round(&mut self) {
         for known in &mut self.nodes {
             known.has_had_turn = false;
         }
@@ -101,8 +196,7 @@ impl Sources {
 
     /// Records the reason for a failure. Returns whether it differs from this node's previous one.
     pub(super) fn is_new_failure(&mut self, node: NodeId, why: CatchUpFailure) -> bool {
-        let known = self.nodes.iter_mut().find(|known| known.node == node);
-        known.is_some_and(|known| known.reported.replace(why) != Some(why))
+        self.get(node).is_some_and(|known| known.reported.replace(why) != Some(why))
     }
 }
 

@@ -40,7 +40,7 @@ pub use crate::history::arbiter::{Resistance, Surplus};
 pub use crate::history::next_step::{Advice, Incomplete};
 
 use self::peers::Addresses;
-use crate::admission::{GroupConstants, PeerValidator};
+use crate::admission::{Constant, GroupConstants, PeerValidator};
 use crate::catch_up::rates::{RateWatch, Sample};
 use crate::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
 use crate::cluster::feature_level::FeatureLevels;
@@ -203,6 +203,7 @@ impl Controller {
             settings.election;
         let mut catch_up = CatchUpMachine::new(seed, own, []);
         catch_up.set_members(own, settings.members.list());
+        catch_up.set_stream_window(settings.constants.numbers()[Constant::WindowBytes as usize]);
         let mut version_reports = VersionReports::default();
         version_reports.hear(own, Some(settings.service_versions));
         let is_suspect = settings.election.standing == VoterStatus::Clean
@@ -423,6 +424,7 @@ impl Controller {
         self.catch_up.note_presence(now, |node| self.election.is_present(node));
         self.catch_up.handle(now, CatchUpInput::Tick);
         let leader_commit = position(&self.shared.words().leader_commit);
+        self.catch_up.review(now, leader_commit);
         let sample = self.catch_up.is_behind().then(|| Sample {
             at: now,
             leader_commit,
@@ -647,7 +649,12 @@ impl Controller {
         match output {
             CatchUpOutput::ToCore(request) => self.outputs.push(Output::ToCore(request)),
             CatchUpOutput::Chunk(chunk) => self.outputs.push(Output::Chunk(chunk)),
-            CatchUpOutput::Ask(to, request) => self.outputs.push(Output::Ask(to, request)),
+            CatchUpOutput::Ask(to, request) => {
+                // An earlier release takes a second connection for a sign that the first is dead.
+                let level = self.levels.of(to).unwrap_or_else(|| self.levels.in_use());
+                let is_parallel = Capability::ParallelCatchUp.is_enabled_at(level);
+                self.outputs.push(Output::Ask { to, request, is_parallel });
+            }
             CatchUpOutput::Answer(to, answer) => self.outputs.push(Output::Answer(to, answer)),
             CatchUpOutput::Resume(number) => self.outputs.push(Output::ResumeSnapshot(number)),
             CatchUpOutput::Discard => self.outputs.push(Output::DiscardSnapshot),

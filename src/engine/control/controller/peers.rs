@@ -259,6 +259,9 @@ impl Controller {
             self.levels.follow_finalizing(release);
         }
         self.recovery.receive(&envelope);
+        if let Message::Announce(announce) = envelope.message {
+            self.catch_up.note_synced(node, announce.holds);
+        }
         if let Some(notice) = sender.notice {
             self.on_notice(now, &envelope, notice);
         }

@@ -84,6 +84,7 @@ impl Controller {
 
     pub(super) fn on_progress(&mut self, now: Nanos, from: NodeId, report: ProgressReport) {
         self.site_progress.receive(now, from, report);
+        self.catch_up.note_relay(now, from, report.relays);
         self.site_switch.on_echo(now, from, report.echo);
         if let Some(echo) = self.site_progress.echo(report.probe) {
             self.send(from, &Datagram::Progress(self.own, echo));
@@ -94,6 +95,9 @@ impl Controller {
         let Some(sites) = self.members.list().sites() else { return };
         // A node that has applied nothing can fall back to its configured list, which would pass for the end of a switch.
         if !self.levels.has_joined() {
+            if self.catch_up.is_relay(now) {
+                self.report_progress(now);
+            }
             return;
         }
         self.report_progress(now);
@@ -147,6 +151,7 @@ impl Controller {
             applied: words.applied_sequence.load(Relaxed),
             follows: self.view.quorum() && !self.histories().has_diverged(),
             cannot_write: self.disk.state() >= DiskState::Full,
+            relays: self.catch_up.is_relay(now),
             is_isolated: !self.site_progress.hears_majorities(
                 now,
                 self.own,

@@ -178,7 +178,7 @@ catalogue! {
     1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
     1121 CATCH_UP_FAILED Warning
         "Catch-up from one node failed and is retried with the others. Each reason is reported once. A source that merely lacks the entries is reported only if catch-up makes no progress for 5 s."
-        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate rejoin`. Log could not be used: check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, run `quorate rejoin`.",
+        "No response: check `members.*.catch_up` and the firewall. Too slow: check that node's link and disk. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate rejoin`. Log could not be used: check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, run `quorate rejoin`.",
     1122 TRUNCATION_REPORT Warning
         "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
         "If `promised_entries` is not 0, inspect the named file with `quorate log dump`.",
@@ -191,7 +191,7 @@ catalogue! {
         "Check the named node and retry.",
     1126 CATCH_UP_TOO_SLOW Warning
         "For 30 seconds, the log has grown faster than this node has fetched it. The event gives both rates. Repeated every minute."
-        "If the link is idle, its losses limit TCP: set `net.ipv4.tcp_congestion_control` to `bbr` on the other hosts. Otherwise, give the node a faster link or disk, or lower the load. It catches up as soon as it receives more than the log grows.",
+        "If the link, or this node's disk or CPU, is fully used, give it a faster one or lower the load. If all are idle, packet loss limits the transfer, which uses up to 32 TCP connections. Check that no firewall limits their number and that all nodes run this release, and reduce the loss.",
     1130 SNAPSHOT_TAKEN Info "A snapshot was taken." "",
     1131 SNAPSHOT_UNUSABLE Warning
         "A snapshot is unusable."

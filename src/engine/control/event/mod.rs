@@ -263,6 +263,8 @@ pub enum CatchUpFailure {
     Silent,
     /// This node could not append the received data for too long.
     NoRoom,
+    /// The source is too slow, and another may be quicker.
+    Slow,
     /// The source has nothing newer than this node.
     NothingMore,
     /// The source has purged the needed entries.
@@ -384,6 +386,7 @@ impl fmt::Display for IntruderReason {
 impl fmt::Display for CatchUpFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Slow => "it is too slow, so another node is tried",
             Self::Silent => "no response. Check its catch_up address and the firewall",
             Self::NoRoom => "this node cannot write the data, because its disk is full or slow",
             Self::NothingMore => "that node has nothing newer than this node",

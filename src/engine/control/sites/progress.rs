@@ -14,6 +14,7 @@ const KIND_PROGRESS: u8 = 24;
 const FLAG_FOLLOWS: u16 = 4;
 const FLAG_CANNOT_WRITE: u16 = 8;
 const FLAG_ISOLATED: u16 = 16;
+const FLAG_RELAYS: u16 = 32;
 
 const REPORT_NS: u64 = 200 * Nanos::MILLISECOND;
 const PROBE_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -23,6 +24,7 @@ const HISTORY_MAX: usize = 1024;
 
 /// What a member says about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub struct ProgressReport {
     /// The generation of its last entry.
     pub(crate) generation: Generation,
@@ -33,6 +35,8 @@ pub struct ProgressReport {
     pub(crate) cannot_write: bool,
     /// It hears too few members to lead: see [`Progress::hears_majorities`].
     pub(crate) is_isolated: bool,
+    /// It catches up from another site, so the others of its site can copy from it.
+    pub(crate) relays: bool,
     /// Unless 0: the sender's time, which the receiver returns at once as `echo`.
     pub(crate) probe: Nanos,
     pub(crate) echo: Nanos,
@@ -47,7 +51,8 @@ impl ProgressReport {
         wire.flags.set(
             flag(self.follows, FLAG_FOLLOWS)
                 | flag(self.cannot_write, FLAG_CANNOT_WRITE)
-                | flag(self.is_isolated, FLAG_ISOLATED),
+                | flag(self.is_isolated, FLAG_ISOLATED)
+                | flag(self.relays, FLAG_RELAYS),
         );
         wire.generation.set(self.generation.to_u64());
         wire.first.set(self.applied);
@@ -65,6 +70,7 @@ impl ProgressReport {
             follows: wire.flags.get() & FLAG_FOLLOWS != 0,
             cannot_write: wire.flags.get() & FLAG_CANNOT_WRITE != 0,
             is_isolated: wire.flags.get() & FLAG_ISOLATED != 0,
+            relays: wire.flags.get() & FLAG_RELAYS != 0,
             probe: Nanos(wire.second.get()),
             echo: Nanos(wire.round.get()),
         };
@@ -110,6 +116,9 @@ impl Progress {
     pub(crate) fn sample(&mut self, now: Nanos, own: NodeId, report: ProgressReport) {
         if report.generation != self.own.generation {
             self.history.clear();
+        }
+        if report.relays != self.own.relays {
+            self.sent_at = Nanos(0); // the neighbours are choosing their sources now
         }
         self.own = report;
         self.receive(now, own, report);

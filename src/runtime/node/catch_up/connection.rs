@@ -21,6 +21,8 @@ use quorate_sdk::environment::tls::{TlsFault, is_tls};
 const FIRST_WORD_NS: u64 = 3 * Nanos::SECOND;
 /// An idle connection is closed after this many nanoseconds.
 const IDLE_NS: u64 = 30 * Nanos::SECOND;
+/// A further connection of a transfer is closed after this many nanoseconds without a byte.
+const FURTHER_IDLE_NS: u64 = 5 * Nanos::SECOND;
 /// The longest stall while connecting or sending, until a frame has come, in nanoseconds.
 const WRITE_NS: u64 = 2 * Nanos::SECOND;
 /// The first request must get a response, even an empty one, within this many nanoseconds.
@@ -62,10 +64,15 @@ impl From<io::Error> for Ending {
     }
 }
 
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub(crate) struct Connection {
     stream: Box<dyn CatchUpStream>,
     end: ReadingEnd,
     node: Option<NodeId>,
+    /// Its place among this node's connections to the peer. All but 0 carry only pieces of a transfer.
+    index: usize,
+    /// The control thread's answers to the peer go on this accepted connection.
+    is_main: bool,
     /// The source address of an accepted connection, if it is known.
     from: Option<IpAddr>,
     input: Vec<u8>,
@@ -105,6 +112,11 @@ impl Connection {
         Self::new(now, stream, ReadingEnd::Asker, Some(to))
     }
 
+    /// Makes it the connection with this place among those to its peer.
+    pub(crate) fn at_index(self, index: usize) -> Self {
+        Self { index, ..self }
+    }
+
     fn new(
         now: Nanos,
         stream: Box<dyn CatchUpStream>,
@@ -120,6 +132,8 @@ impl Connection {
             stream,
             end,
             node,
+            index: 0,
+            is_main: false,
             from: None,
             input: vec![0; LANE_HEADER_BYTES + body],
             filled: 0,
@@ -146,6 +160,27 @@ impl Connection {
     /// The peer's node ID, once it is known.
     pub(crate) fn node(&self) -> Option<NodeId> {
         self.node
+    }
+    pub(crate) fn index(&self) -> usize {
+        self.index
+    }
+    /// Whether `node` has opened this connection.
+    pub(crate) fn serves(&self, node: NodeId) -> bool {
+        self.end == ReadingEnd::Source && self.node == Some(node)
+    }
+    /// Whether a valid frame has come.
+    pub(crate) fn has_worked(&self) -> bool {
+        self.has_worked
+    }
+    pub(crate) fn is_main(&self) -> bool {
+        self.is_main
+    }
+    pub(crate) fn make_main(&mut self) {
+        self.is_main = true;
+    }
+    /// When it last had something to send, or sent it.
+    pub(crate) fn moved(&self) -> Nanos {
+        self.moved
     }
     /// The source address of an accepted connection, if it is known.
     pub(crate) fn source(&self) -> Option<IpAddr> {
@@ -186,7 +221,8 @@ impl Connection {
             if self.output.is_empty() { never } else { self.moved.plus(patience(WRITE_NS)) };
         let answer =
             self.asked.map_or(never, |asked| asked.max(self.heard).plus(patience(ANSWER_NS)));
-        let silent = if self.node.is_none() { FIRST_WORD_NS } else { IDLE_NS };
+        let idle = if self.index == 0 { IDLE_NS } else { FURTHER_IDLE_NS };
+        let silent = if self.node.is_none() { FIRST_WORD_NS } else { idle };
         write.min(answer).min(self.heard.max(self.moved).plus(silent))
     }
 
@@ -197,7 +233,8 @@ impl Connection {
         nodes: &CatchUpNodes,
     ) -> Result<Vec<(NodeId, CatchUpMessage)>, Ending> {
         if now >= self.ends_at() {
-            return Err(Ending::Refused(Refused::TimedOut));
+            let is_spare = self.index > 0 && self.has_worked;
+            return Err(if is_spare { Ending::Gone } else { Ending::Refused(Refused::TimedOut) });
         }
         let mut messages = Vec::new();
         self.more = true;

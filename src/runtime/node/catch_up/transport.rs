@@ -9,6 +9,7 @@
 //! invalid frame closes its connection. Every buffer is bounded and every wait has a deadline.
 
 mod output;
+mod parallel;
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -27,11 +28,12 @@ use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
 use quorate_admin::log_ranges::read_range;
-use quorate_base::limits::{LANE_PIECE_BYTES, NODES_MAX};
+use quorate_base::limits::{CATCH_UP_CONNECTIONS_MAX, LANE_PIECE_BYTES, NODES_MAX};
 use quorate_base::link::{Shared, Wake};
 use quorate_base::types::{Generation, GroupId, Nanos, NodeId, Position};
 use quorate_control::catch_up::outage::Outage;
 use quorate_control::catch_up::pace::Pace;
+use quorate_control::catch_up::parallel::{PIECES_MAX, ParallelFetch};
 use quorate_control::catch_up::wire::{CatchUpMessage, CatchUpNodes, ReadingEnd};
 use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpRequest, Fetched, MatchAnswer, SnapshotRequest, Source,
@@ -52,11 +54,13 @@ const WAKER: Token = Token(1);
 const FIRST_CONNECTION: usize = 16;
 
 /// The capacity of each queue to or from the control thread. A dropped request is repeated.
-pub(crate) const CARRIER_MAILBOX_DEPTH: usize = 64;
+pub(crate) const CARRIER_MAILBOX_DEPTH: usize = 64 + PIECES_MAX;
 /// The most TLS failures that wait to be reported.
 const UNPROVEN_DEPTH: usize = 8;
-/// The most accepted connections: one for each node, and one more that is dead but not yet closed.
-const ACCEPTED_MAX: usize = 2 * NODES_MAX;
+/// The most accepted connections that have not named their node yet.
+const UNNAMED_MAX: usize = 2 * NODES_MAX;
+/// The most accepted connections of one member: those of a transfer, and one that is dead but not yet closed.
+const NAMED_MAX: usize = CATCH_UP_CONNECTIONS_MAX + 1;
 /// The longest sleep, in nanoseconds. A command, a socket event or a shutdown ends it early.
 const SLEEP_NS: u64 = 500 * Nanos::MILLISECOND;
 /// The first and the longest delay before reconnecting after a failure, in nanoseconds.
@@ -67,6 +71,8 @@ const REDIAL_NS: (u64, u64) = (10 * Nanos::MILLISECOND, Nanos::SECOND);
 pub(crate) enum TransferCommand {
     /// Sends a request to a node.
     Ask(NodeId, CatchUpRequest),
+    /// Sends a request of a transfer to a node that accepts several connections.
+    AskInParallel(NodeId, CatchUpRequest),
     /// Requests a part of a snapshot for the repair state machine, which gets the response.
     AskForRepair(NodeId, SnapshotRequest),
     /// Answers a node that is searching for the divergence point of the two logs.
@@ -169,6 +175,7 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     next_token: usize,
     /// For each node whose connection failed: the consecutive failures, and when to dial again.
     redial: BTreeMap<NodeId, (u32, Nanos)>,
+    parallel: ParallelFetch,
     pace: Pace<NodeId>,
     outage: Outage,
     /// The read buffer for log ranges, which is reused.
@@ -233,6 +240,7 @@ impl<D: Disk> CatchUpTransport<D> {
             connections: BTreeMap::new(),
             next_token: FIRST_CONNECTION,
             redial: BTreeMap::new(),
+            parallel: ParallelFetch::default(),
             pace,
             outage: Outage::default(),
             buffer: Arc::default(),
@@ -260,8 +268,11 @@ impl<D: Disk> CatchUpTransport<D> {
             while let Ok(order) = self.orders.try_recv() {
                 self.obey(now, &order);
             }
-            let tokens: Vec<_> = self.connections.keys().copied().collect();
-            for token in tokens {
+            // Under the rate limit, the connection that has waited longest is served first.
+            let mut tokens: Vec<_> =
+                self.connections.iter().map(|(token, it)| (it.moved(), *token)).collect();
+            tokens.sort_unstable();
+            for (_, token) in tokens {
                 self.turn(now, token);
             }
             self.fetch_output(now);
@@ -327,13 +338,12 @@ impl<D: Disk> CatchUpTransport<D> {
         }
     }
 
-    /// At the limit, closes a connection that has not named its node. A member has only one that has.
+    /// At the limit, closes a connection that has not named its node.
     fn make_room(&mut self) {
-        let accepted = self.connections.iter().filter(|(_, it)| it.end() == ReadingEnd::Source);
-        if accepted.clone().count() < ACCEPTED_MAX {
+        let strangers = self.connections.iter().filter(|(_, it)| it.node().is_none());
+        if strangers.clone().count() < UNNAMED_MAX {
             return;
         }
-        let strangers = accepted.filter(|(_, it)| it.node().is_none());
         let candidates =
             strangers.map(|(&key, it)| Candidate { key, source: it.source(), is_idle: false });
         if let Some(victim) = eviction::victim(candidates) {
@@ -368,20 +378,16 @@ impl<D: Disk> CatchUpTransport<D> {
                 self.of_repair = Some((first, request.number));
                 self.obey(now, &TransferCommand::Ask(to, CatchUpRequest::Snapshot(request)));
             }
-            TransferCommand::Ask(to, request) => {
-                let Some(token) = self.dialled(now, to) else {
-                    return self.tell(CatchUpInput::Broken(to));
-                };
-                let message = CatchUpMessage::Request(request);
-                if let Some(connection) = self.connections.get_mut(&token) {
-                    connection.ask(now, &message, to, &nodes);
-                }
+            TransferCommand::Ask(to, request) => self.ask(now, to, 0, request),
+            TransferCommand::AskInParallel(to, request) => {
+                self.parallel.ask(self.clock.now(), to, request);
+                self.drive_parallel(now);
             }
             TransferCommand::PassOn(to, number, ref text) => {
                 let message = CatchUpMessage::Order { number, text: text.clone() };
                 // An operator's command is sent only once, so it must not be dropped during the redial delay.
                 self.redial.remove(&to);
-                let token = self.dialled(now, to);
+                let token = self.dialled(now, to, 0);
                 let connection = token.and_then(|token| self.connections.get_mut(&token));
                 if let Some(connection) = connection {
                     connection.ask(now, &message, to, &nodes);
@@ -410,8 +416,9 @@ impl<D: Disk> CatchUpTransport<D> {
                 for mut connection in std::mem::take(&mut self.connections).into_values() {
                     // It may hold the answer to the command that changed the certificates.
                     let _ = connection.flush(now);
-                    self.lost(&connection);
+                    self.lost(now, &connection);
                 }
+                self.drive_parallel(now);
             }
             TransferCommand::Discard => {
                 let _ = self.incoming.discard(&self.disk); // a leftover is discarded later
@@ -421,15 +428,17 @@ impl<D: Disk> CatchUpTransport<D> {
 
     /// Queues a response on the connection that `to` has opened, if it still exists.
     fn say(&mut self, now: Nanos, to: NodeId, message: &CatchUpMessage, nodes: &CatchUpNodes) {
-        let asked = |c: &&mut Connection| c.end() == ReadingEnd::Source && c.node() == Some(to);
+        let asked = |c: &&mut Connection| c.serves(to) && c.is_main();
         if let Some(connection) = self.connections.values_mut().find(asked) {
             connection.answer(now, message, to, nodes);
         }
     }
 
-    /// Returns the token of this node's connection to `to`, and dials if there is none.
-    fn dialled(&mut self, now: Nanos, to: NodeId) -> Option<usize> {
-        let known = |c: &Connection| c.end() == ReadingEnd::Asker && c.node() == Some(to);
+    /// Returns the token of this node's connection to `to` with this index, and dials if there is none.
+    fn dialled(&mut self, now: Nanos, to: NodeId, index: usize) -> Option<usize> {
+        let known = |c: &Connection| {
+            c.end() == ReadingEnd::Asker && c.node() == Some(to) && c.index() == index
+        };
         if let Some((token, _)) = self.connections.iter().find(|(_, c)| known(c)) {
             return Some(*token);
         }
@@ -441,7 +450,7 @@ impl<D: Disk> CatchUpTransport<D> {
             self.left_alone(now, to);
             return None;
         };
-        self.add(Connection::dialled(now, stream, to))
+        self.add(Connection::dialled(now, stream, to).at_index(index))
     }
 
     fn left_alone(&mut self, now: Nanos, node: NodeId) {
@@ -469,16 +478,20 @@ impl<D: Disk> CatchUpTransport<D> {
                 });
             }
         }
-        if let Some(node) = self.lost(&connection) {
+        if let Some(node) = self.lost(now, &connection) {
             self.left_alone(now, node);
         }
+        self.drive_parallel(now);
     }
 
-    /// Fails the outstanding requests of a closed connection. Returns the peer, if this node
-    /// dialled it.
-    fn lost(&mut self, connection: &Connection) -> Option<NodeId> {
+    /// Fails the outstanding requests of a closed connection. Returns the peer, if it was this
+    /// node's first connection to it.
+    fn lost(&mut self, now: Nanos, connection: &Connection) -> Option<NodeId> {
         let node = connection.node().filter(|_| connection.end() == ReadingEnd::Asker)?;
-        self.tell(CatchUpInput::Broken(node));
+        self.broken(now, node, connection.index());
+        if connection.index() > 0 {
+            return None;
+        }
         self.output_unavailable(node);
         Some(node)
     }
@@ -496,6 +509,7 @@ impl<D: Disk> CatchUpTransport<D> {
         for (from, message) in messages {
             self.identify(token, from)?;
             self.taken(token, from, message)?;
+            self.drive_parallel(now);
         }
         Ok(())
     }
@@ -516,11 +530,7 @@ impl<D: Disk> CatchUpTransport<D> {
             ReadingEnd::Asker => drop(self.redial.remove(&from)),
             ReadingEnd::Source if connection.node().is_none() => {
                 connection.is_of(from);
-                // The node has reconnected, so its earlier connections are dead.
-                self.connections.retain(|other, earlier| {
-                    let same = earlier.end() == ReadingEnd::Source && earlier.node() == Some(from);
-                    *other == token || !same
-                });
+                self.limit_connections(from, token);
             }
             ReadingEnd::Source => {}
         }
@@ -535,6 +545,7 @@ impl<D: Disk> CatchUpTransport<D> {
                 return Err(Ending::Refused(Refused::Stranger));
             }
             CatchUpMessage::Order { number, text } => {
+                self.make_main(from, token);
                 self.pass(Passed::Order { from, number, text });
             }
             CatchUpMessage::Said { number, text } => self.pass(Passed::Said { from, number, text }),
@@ -547,6 +558,7 @@ impl<D: Disk> CatchUpTransport<D> {
                 self.output_answered(from, number, &body);
             }
             CatchUpMessage::Request(CatchUpRequest::Match(question)) => {
+                self.make_main(from, token);
                 self.tell(CatchUpInput::Asked { asker: from, question });
             }
             CatchUpMessage::Request(CatchUpRequest::Range(range)) => {
@@ -559,40 +571,42 @@ impl<D: Disk> CatchUpTransport<D> {
                     connection.queue(Wanted::Snapshot(snapshot))?;
                 }
             }
-            CatchUpMessage::Answer(CatchUpAnswer::Part { number, piece })
-                if !self.is_of_repair(number) =>
-            {
-                self.counts.took(piece.bytes.len());
+            CatchUpMessage::Answer(answer) => {
+                self.counts.took(answer.payload_bytes());
+                let index = self.connections.get(&token).map_or(0, Connection::index);
+                self.parallel.answered(self.clock.now(), from, index, answer);
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores a piece of a snapshot, or passes another answer to the control thread.
+    fn take_answer(&mut self, from: NodeId, mut answer: CatchUpAnswer) {
+        match &mut answer {
+            CatchUpAnswer::Part { number, piece } if !self.is_of_repair(*number) => {
                 let what = if piece.position == Position(0) {
                     Fetched::Nothing
                 } else {
-                    let come = self.incoming.take(&self.disk, &piece);
+                    let come = self.incoming.take(&self.disk, piece);
                     // If the channel is full, an earlier failure is being reported.
                     let come = come.map_err(|error| self.not_stored.try_send(error));
                     come.map_or(Fetched::Failed, Fetched::from)
                 };
-                self.tell(CatchUpInput::Fetched { number, what });
+                return self.tell(CatchUpInput::Fetched { number: *number, what });
             }
-            CatchUpMessage::Answer(mut answer) => {
-                match &mut answer {
-                    CatchUpAnswer::Bytes { bytes, committed, .. } => {
-                        self.counts.took(bytes.len());
-                        self.coming.store(committed.0.0, Ordering::Relaxed);
-                    }
-                    CatchUpAnswer::Part { piece, .. } => self.counts.took(piece.bytes.len()),
-                    CatchUpAnswer::Match(answer) => {
-                        let words = self.shared.words();
-                        let word = |word: &AtomicU64| Position(word.load(Ordering::Acquire));
-                        let known = (word(&words.hot_base), word(&words.durable));
-                        let files = LogFiles::new(&self.disk, self.settings.segment_bytes);
-                        answer.reply = files.own(self.settings.group, known, answer.reply);
-                    }
-                    CatchUpAnswer::Gone { .. } => {}
-                }
-                self.tell(CatchUpInput::Answered { from, answer });
+            CatchUpAnswer::Bytes { committed, .. } => {
+                self.coming.store(committed.0.0, Ordering::Relaxed);
             }
+            CatchUpAnswer::Match(answer) => {
+                let words = self.shared.words();
+                let word = |word: &AtomicU64| Position(word.load(Ordering::Acquire));
+                let known = (word(&words.hot_base), word(&words.durable));
+                let files = LogFiles::new(&self.disk, self.settings.segment_bytes);
+                answer.reply = files.own(self.settings.group, known, answer.reply);
+            }
+            CatchUpAnswer::Part { .. } | CatchUpAnswer::Gone { .. } => {}
         }
-        Ok(())
+        self.tell(CatchUpInput::Answered { from, answer });
     }
 
     /// Sends queued bytes and serves queued requests, as far as the socket and the rate limit
@@ -640,11 +654,7 @@ impl<D: Disk> CatchUpTransport<D> {
                     continue;
                 }
             };
-            let bytes = match &answer {
-                CatchUpAnswer::Bytes { bytes, .. } => bytes.len(),
-                CatchUpAnswer::Part { piece, .. } => piece.bytes.len(),
-                CatchUpAnswer::Match(_) | CatchUpAnswer::Gone { .. } => 0,
-            };
+            let bytes = answer.payload_bytes();
             if limited {
                 self.pace.spend(now, to, bytes as u64);
             }

@@ -38,7 +38,10 @@ impl ControlThread {
                     self.security.keys.protect(datagram.sender(), &mut bytes);
                     network.send(to, &bytes);
                 }
-                Output::Ask(to, request) => {
+                Output::Ask { to, request, is_parallel: true } => {
+                    self.catch_up.order(to, TransferCommand::AskInParallel(to, request));
+                }
+                Output::Ask { to, request, is_parallel: false } => {
                     self.catch_up.order(to, TransferCommand::Ask(to, request));
                 }
                 Output::Answer(to, answer) => {

@@ -50,7 +50,7 @@ impl<D: Disk> CatchUpTransport<D> {
             drop(log);
             let Some((to, number, body)) = request else { return };
             let nodes = self.nodes();
-            if let Some(token) = self.dialled(now, to)
+            if let Some(token) = self.dialled(now, to, 0)
                 && let Some(connection) = self.connections.get_mut(&token)
             {
                 connection.ask(now, &CatchUpMessage::OutputRequest { number, body }, to, &nodes);

@@ -1,5 +1,7 @@
 //! Tests of the catch-up state machine alone. They play the core, the peers and the clock.
 
+mod review;
+
 use super::*;
 use quorate_base::types::{Chain, Generation, Tail, Term};
 
@@ -301,6 +303,7 @@ fn exhausted_silent_or_incompatible_source_is_replaced() {
             CatchUpFailure::Gone
             | CatchUpFailure::Damaged
             | CatchUpFailure::NoRoom
+            | CatchUpFailure::Slow
             | CatchUpFailure::OtherGeneration => {
                 unreachable!("not in the list")
             }

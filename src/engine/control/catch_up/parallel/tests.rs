@@ -1,0 +1,103 @@
+//! The tests play the state machine, and a source whose connections each take their own time.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Commit, Leadership};
+
+const SOURCE: NodeId = NodeId(1);
+const MS: u64 = Nanos::MILLISECOND;
+const PIECES: u64 = 300;
+
+fn piece(index: u64, purpose: Purpose) -> CatchUpRequest {
+    let from = Position(index * LANE_PIECE_BYTES);
+    CatchUpRequest::Range(RangeRequest {
+        number: 7,
+        purpose,
+        from,
+        to: from.plus(LANE_PIECE_BYTES),
+    })
+}
+
+/// Fetches all pieces over a round trip of 80 ms, and checks their order. `fails` says whether a connection
+/// breaks instead of delivering its next answer. Returns the connections that have carried a piece.
+fn fetch(purpose: Purpose, mut fails: impl FnMut(usize) -> bool) -> BTreeSet<usize> {
+    let mut fetch = ParallelFetch::default();
+    let mut random = Prng::new(1);
+    let mut now = Nanos(0);
+    let mut flying: Vec<(Nanos, usize, RangeRequest)> = Vec::new();
+    let mut used = BTreeSet::new();
+    let mut window = LANE_PIECES_MAX as u64;
+    let mut asked = 0;
+    let mut taken = 0;
+    while taken < PIECES {
+        if asked < PIECES.min(taken + window) {
+            fetch.ask(now, SOURCE, piece(asked, purpose));
+            asked += 1;
+        } else {
+            let next = (0..flying.len()).min_by_key(|at| flying[*at].0).expect("it has stalled");
+            let (at, index, range) = flying.remove(next);
+            now = at;
+            if fails(index) {
+                flying.retain(|it| it.1 != index);
+                fetch.broken(now, SOURCE, index);
+            } else {
+                let answer = CatchUpAnswer::Bytes {
+                    number: range.number,
+                    from: range.from,
+                    end: range.to,
+                    committed: Commit(range.to),
+                    bytes: vec![0; range.to.since(range.from) as usize].into(),
+                };
+                used.extend((range.to > range.from).then_some(index));
+                fetch.answered(now, SOURCE, index, answer);
+            }
+        }
+        while let Some(output) = fetch.poll() {
+            match output {
+                ParallelOutput::Send(_, index, CatchUpRequest::Range(range)) => {
+                    let before = flying.iter().filter(|it| it.1 == index).map(|it| it.0).max();
+                    let begin = before.unwrap_or_default().max(now.plus(80 * MS));
+                    let took_ms = if range.to > range.from { 200 + random.below(400) } else { 0 };
+                    flying.push((begin.plus(took_ms * MS), index, range));
+                }
+                ParallelOutput::Answer(_, CatchUpAnswer::Bytes { from, .. }) => {
+                    assert_eq!(from, Position(taken * LANE_PIECE_BYTES));
+                    taken += 1;
+                }
+                ParallelOutput::Tell(CatchUpInput::Window { number: 7, pieces }) => {
+                    assert!(pieces <= PIECES_MAX);
+                    window = pieces as u64;
+                }
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+    used
+}
+
+fn catch_up() -> Purpose {
+    Purpose::CatchUp(Leadership::default())
+}
+
+#[test]
+fn pieces_of_all_connections_come_out_once_and_in_order() {
+    assert_eq!(fetch(catch_up(), |_| false).len(), CATCH_UP_CONNECTIONS_MAX);
+}
+
+#[test]
+fn piece_of_a_broken_connection_is_fetched_on_another() {
+    let mut random = Prng::new(2);
+    assert!(fetch(catch_up(), |index| index > 0 && random.below(20) == 0).len() > 1);
+}
+
+#[test]
+fn transfer_ends_although_no_further_connection_opens() {
+    assert_eq!(fetch(catch_up(), |index| index > 0), [0].into());
+}
+
+#[test]
+fn log_sync_uses_one_connection() {
+    assert_eq!(fetch(Purpose::LeaderSync, |_| false), [0].into());
+}
