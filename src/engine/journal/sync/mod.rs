@@ -137,6 +137,8 @@ pub struct Syncer<D: Disk, V> {
     recorded: Option<(Position, CutEpoch)>,
     generation: Generation,
     terms: TermTable,
+    /// The end of the verified log that the last step saw.
+    seen: Option<Position>,
     gathering_since: Option<Nanos>,
     settle_at: Option<Nanos>,
     truncation: Option<PendingTruncation>,
@@ -201,6 +203,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             recorded: None,
             generation: start.generation,
             terms: TermTable::new(start.terms),
+            seen: None,
             gathering_since: None,
             settle_at: None,
             truncation: None,
@@ -216,12 +219,13 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     /// 0 means idle until [`Syncer::deadline`], or until the core or the segment allocator acts.
     pub fn step(&mut self, now: Nanos) -> usize {
         let mut work = self.outbox.send(&self.link);
-        if self.failure.is_some() {
-            return work;
-        }
         // Read this before the allocator's channel: the segment of every verified byte was announced
         // before the byte was written.
         let verified = self.verified();
+        self.seen = verified;
+        if self.failure.is_some() {
+            return work;
+        }
         while let Some(opened) = mail(&self.link.from_keeper) {
             self.add_view(opened.base, opened.view);
             if opened.reserved {
@@ -300,10 +304,18 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         }
     }
 
-    /// Whether a message from the core or the segment allocator is waiting.
+    /// Whether the log has changed since the last [`Syncer::step`] looked at it, or a message is waiting. Check this before sleeping.
     #[must_use]
     pub fn has_mail(&self) -> bool {
-        !self.link.from_core.is_empty() || !self.link.from_keeper.is_empty()
+        self.verified() != self.seen
+            || !self.link.from_core.is_empty()
+            || !self.link.from_keeper.is_empty()
+    }
+
+    /// Whether a batch is waiting for the group delay, which further entries do not shorten.
+    #[must_use]
+    pub const fn is_gathering(&self) -> bool {
+        self.gathering_since.is_some()
     }
 
     #[must_use]

@@ -61,6 +61,7 @@ fn batch_waits_for_the_group_delay() {
     assert_eq!(rig.step_sync(), 0);
     let first = rig.now;
     assert_eq!(rig.node().syncer.deadline(), Some(first.plus(5 * Nanos::MILLISECOND)));
+    assert!(rig.node().syncer.is_gathering());
     rig.append(b"two");
     for _ in 0..4 {
         assert_eq!(rig.step_sync(), 0);
@@ -69,6 +70,16 @@ fn batch_waits_for_the_group_delay() {
     assert_eq!(rig.disk.syncs(), syncs + 1, "both in one batch, with one sync");
     let tail = rig.tail();
     assert_eq!(rig.reported, tail.position);
+}
+
+#[test]
+fn entry_that_arrives_just_after_an_idle_step_prevents_the_sleep() {
+    let mut rig = Rig::started();
+    rig.sync_all();
+    assert_eq!(rig.step_sync(), 0);
+    assert!(!rig.node().syncer.has_mail());
+    rig.append(b"one");
+    assert!(rig.node().syncer.has_mail() && !rig.node().syncer.is_gathering());
 }
 
 #[test]

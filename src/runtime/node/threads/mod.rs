@@ -196,15 +196,12 @@ impl SyncThread {
             let until = self.syncer.deadline().map_or(SYNC_SLEEP_NS, |at| at.since(now));
             let until = until.min(SYNC_SLEEP_NS);
             let words = self.shared.words();
-            let verified = || words.verified.load(Ordering::Acquire);
-            let seen = verified();
-            let ended = || self.ended.load(Ordering::Acquire);
-            let mail = || verified() != seen || self.syncer.has_mail() || ended();
+            let mail = || self.syncer.has_mail() || self.ended.load(Ordering::Acquire);
             if self.polls && on == Some(DurabilityLevel::Disk) {
                 poll_for(until, || mail() || words.durability_level() != on);
             } else if self.polls {
                 self.gathering.sleep(words, on, until.min(polling::NAP_NS));
-            } else if words.durable.load(Ordering::Acquire) < seen {
+            } else if self.syncer.is_gathering() {
                 self.gathering.sleep(words, on, until);
             } else {
                 self.parker.park(core::iter::empty(), Some(until), mail);
