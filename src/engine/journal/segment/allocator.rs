@@ -6,8 +6,8 @@
 //! sync thread is not starved of disk time. Because space is allocated here, appends never meet a
 //! full disk or memory. On failure the allocator reports it, removes the partial file and retries.
 //!
-//! Zeros make later syncs faster, but double the writes to the disk. They are written only while
-//! this node's acknowledgements wait for its disk.
+//! Zeros make later small syncs faster, but double the writes to the disk. They are written only while
+//! this node's acknowledgements wait for its disk, and its batches are small.
 //!
 //! # Invariants
 //!
@@ -128,6 +128,8 @@ pub struct SegmentAllocator<D: Disk, H: HotTier> {
     /// The log is being copied from a peer up to this position.
     catch_up_to: Position,
     events: VecDeque<AllocatorEvent>,
+    /// The recent syncs were so large that zeros would not shorten them. The allocator's thread sets it.
+    pub has_large_batches: bool,
     /// Segments made from spares.
     pub recycled: u64,
     /// [`Disk::files_left`] at the last check of the free space.
@@ -193,6 +195,7 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
             first: next,
             catch_up_to: Position(0),
             events,
+            has_large_batches: false,
             recycled: 0,
             files_left: None,
             error: None,
@@ -375,10 +378,11 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
         Ok(Stage::Hot(0))
     }
 
-    /// Whether commits will wait for syncs of the next segment, and there is time to zero it. If they begin to wait later,
+    /// Whether commits will wait for small syncs of the next segment, and there is time to zero it. If they begin to wait later,
     /// as on a new leader, the sync thread writes the zeros.
     fn wants_zeros(&self) -> bool {
-        let is_bulk = self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
+        let is_bulk = self.has_large_batches
+            || self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
         self.shared.words().waits_for_disk() && !is_bulk && !self.is_behind()
     }
 

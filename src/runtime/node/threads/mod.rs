@@ -1,6 +1,7 @@
 //! The loops of the sync and segment allocator threads, each a thin shell around a state machine.
 //! The submodules have the core thread's loop, start the threads, run the output store, and watch the threads.
 
+mod batch_sizes;
 pub(crate) mod checked_time;
 mod core_observer;
 mod core_thread;
@@ -24,6 +25,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+use self::batch_sizes::BatchSizes;
 pub(crate) use self::core_observer::CoreObserver;
 pub(crate) use self::core_thread::{CoreThread, idle_kind};
 use self::cycle_timer::Cycles;
@@ -279,11 +281,13 @@ impl SegmentAllocatorThread {
     pub(crate) fn run(self, mut allocator: SegmentAllocator<AnyDisk, impl HotTier>) {
         let mut quiet: u32 = 0;
         let mut wants_spare = true;
+        let mut batches = BatchSizes::default();
         let mut cycles = Cycles::new(ThreadOf::Keeper);
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
             background::enter_if(keeps_up(self.shared.words()) && !allocator.is_behind());
             allocator.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
+            allocator.has_large_batches = batches.are_large(self.shared.words());
             let work = allocator.step(now);
             self.share_activity(&mut allocator);
             cycles.took(work > 0, self.clock.now().since(now));

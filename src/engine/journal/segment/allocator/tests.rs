@@ -146,6 +146,16 @@ fn segments_are_zeroed_only_where_a_commit_will_wait_for_their_syncs() {
 }
 
 #[test]
+fn large_batches_get_no_zeros() {
+    let mut fixture = Fixture::new(|_| {});
+    fixture.allocator.has_large_batches = true;
+    fixture.run();
+    let reserved: Vec<_> = fixture.sync.from_keeper.try_iter().map(|it| it.reserved).collect();
+    assert_eq!(reserved, [true; 3]);
+    assert_eq!(fixture.disk.written_bytes(), 0);
+}
+
+#[test]
 fn the_next_one_is_made_when_the_log_has_entered_the_one_before() {
     let mut fixture = Fixture::new(|settings| settings.segments_ahead = 1);
     fixture.run();
