@@ -38,9 +38,9 @@ pub(crate) const NODES: usize = 3;
 enum Part {
     /// Latency and rate of commits in memory
     Memory,
-    /// The same with the leader's disk
+    /// The same with the default durability, where every node syncs
     Disk,
-    /// Latency and rate of OUCH and FIX orders
+    /// Latency and rate of OUCH and FIX orders, on disk and in memory
     Exchange,
     /// Latency at a fixed rate, split into stages
     Stages,
@@ -54,7 +54,7 @@ impl Part {
             Step::MemoryLatency | Step::MemoryRate => Self::Memory,
             Step::DiskLatency | Step::DiskRate => Self::Disk,
             Step::Stages => Self::Stages,
-            Step::Exchange => Self::Exchange,
+            Step::Exchange | Step::DiskExchange => Self::Exchange,
             Step::Failover => Self::Failover,
         }
     }
@@ -184,7 +184,7 @@ impl SuiteArgs {
     }
 
     fn program_of(&self, step: Step) -> Result<PathBuf, Failure> {
-        if step != Step::Exchange {
+        if !step.sends_orders() {
             return self.program.clone().map_or_else(program_beside, Ok);
         }
         let this = this_program()?;

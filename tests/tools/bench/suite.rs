@@ -50,7 +50,7 @@ fn resume(hosts: &SshHosts) {
         .bench("suite --out results --resume --parts exchange,failover --rounds 1 --seconds 0.1");
     let output = command.arg("--exchange").arg(Example("exchange").path()).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
-    assert!(err(&output).contains("[2 of 2, "), "{}", err(&output));
+    assert!(err(&output).contains("[3 of 3, "), "{}", err(&output));
     assert!(out(&output).contains("host h2: --dir is on tmpfs"), "{}", out(&output));
     assert_eq!(hosts.leftovers(), [""; 0]);
 
@@ -62,9 +62,15 @@ fn resume(hosts: &SshHosts) {
         "/failover/result/hosts/h1/cores",
         "/exchange/result/paths/ouch/per_second",
         "/exchange/result/paths/fix/p50_us",
+        "/disk-exchange/result/paths/fix/p50_us",
     ] {
         assert!(saved["runs"].pointer(figure).and_then(Value::as_f64) > Some(0.0), "{saved}");
     }
+    let durability = |run: &str| &saved["runs"][run]["result"]["settings"]["durability"];
+    assert_eq!(
+        ["exchange", "disk-exchange", "failover"].map(durability),
+        ["memory/memory", "disk/disk", "disk/disk"]
+    );
     assert!(saved["network"]["nodes_us"].as_f64() > Some(0.0), "{saved}");
     assert_eq!(read("report.html").matches("quorate-bench doctor:").count(), 4);
     assert_eq!(out(&bench(&hosts.folder, "suite --from results")), read("table.md"));
@@ -156,6 +162,32 @@ fn saved_table_shows_only_valid_runs() {
     let valid = table(&[]);
     assert!(valid.status.success() && out(&valid).contains("| 1,230,000 |"), "{}", out(&valid));
     assert_eq!(fs::read_to_string(&readme).unwrap(), old.replace("stale\n", &out(&valid)));
+}
+
+#[test]
+fn table_starts_with_the_disk_and_names_the_durability_that_was_measured() {
+    let folder = TempDir::new().unwrap();
+    for (durability, awaited) in
+        [("disk/disk", "A majority's disks (default)"), ("disk/memory", "The leader's disk")]
+    {
+        let run = |durability: &str| json!({"why": [], "result": {"settings": {"durability": durability}}});
+        let saved = json!({
+            "version": 1,
+            "conditions": {"hosts": [], "dir": "/var/tmp", "idle": "park"},
+            "checksums": {},
+            "nodes": [],
+            "runs": {
+                "memory-latency": run("memory/memory"),
+                "memory-rate": run("memory/memory"),
+                "disk-latency": run(durability),
+                "disk-rate": run(durability),
+            },
+        });
+        fs::write(folder.path().join("suite.json"), saved.to_string()).unwrap();
+        let table = out(&bench(&folder, "suite --from suite.json"));
+        let column: Vec<_> = table.lines().filter_map(|line| line.split(" | ").nth(1)).collect();
+        assert_eq!(column, ["A commit waits for", awaited, "Memory"], "{table}");
+    }
 }
 
 #[test]

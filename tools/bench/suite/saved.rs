@@ -123,6 +123,11 @@ impl Measured {
         self.why.is_empty()
     }
 
+    /// The run's `--durability`, once it has ended.
+    pub(super) fn durability(&self) -> Option<&str> {
+        self.result["settings"]["durability"].as_str()
+    }
+
     /// The only way to a run's figures. An error is the text that stands in their place.
     pub(super) fn figures(&self) -> Result<&Value, &'static str> {
         match &self.result {

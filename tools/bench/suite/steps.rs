@@ -14,18 +14,20 @@ pub(super) enum Step {
     Stages,
     Exchange,
     DiskLatency,
+    DiskExchange,
     Failover,
     /// It comes last, because a disk can be slow for a while afterwards.
     DiskRate,
 }
 
 impl Step {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::MemoryLatency,
         Self::MemoryRate,
         Self::Stages,
         Self::Exchange,
         Self::DiskLatency,
+        Self::DiskExchange,
         Self::Failover,
         Self::DiskRate,
     ];
@@ -40,15 +42,20 @@ impl Step {
             Self::MemoryLatency => "One command at a time, in memory",
             Self::MemoryRate => "The full rate, in memory",
             Self::Stages => "Stages of a command, at 10,000 a second",
-            Self::Exchange => "OUCH and FIX orders",
-            Self::DiskLatency => "One command at a time, on the leader's disk",
+            Self::Exchange => "OUCH and FIX orders, in memory",
+            Self::DiskLatency => "One command at a time, on disk",
+            Self::DiskExchange => "OUCH and FIX orders, on disk",
             Self::Failover => "Failover",
-            Self::DiskRate => "The full rate, on the leader's disk",
+            Self::DiskRate => "The full rate, on disk",
         }
     }
 
     pub(super) const fn needs_disk(self) -> bool {
-        matches!(self, Self::DiskLatency | Self::DiskRate | Self::Failover)
+        matches!(self, Self::DiskLatency | Self::DiskExchange | Self::DiskRate | Self::Failover)
+    }
+
+    pub(super) const fn sends_orders(self) -> bool {
+        matches!(self, Self::Exchange | Self::DiskExchange)
     }
 
     /// The subcommand and its load. `length` is that of a round at the full rate.
@@ -73,7 +80,7 @@ impl Step {
                     (long / 5.0).max(0.05)
                 )
             }
-            Self::Exchange => {
+            Self::Exchange | Self::DiskExchange => {
                 let orders = (length.as_millis() * u128::from(rounds)).clamp(100, 100_000);
                 format!("{EXCHANGE} --orders {orders}")
             }
@@ -81,7 +88,7 @@ impl Step {
                 format!("failover --kinds kill,pause --transport unicast --rounds {rounds}")
             }
         };
-        let leader = if self.needs_disk() { "disk" } else { "memory" };
-        format!("{load} --durability {leader}/memory")
+        let level = if self.needs_disk() { "disk" } else { "memory" };
+        format!("{load} --durability {level}/{level}")
     }
 }

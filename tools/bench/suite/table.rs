@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::saved::{Machine, Network, Saved};
+use super::saved::{Machine, Measured, Network, Saved};
 use super::steps::Step;
 use crate::distribution::median;
 
@@ -17,17 +17,28 @@ pub(super) const HEAD: [&str; 5] = [
     "Many in flight, per second",
 ];
 /// Each row's name, its runs for the latency and for the rate, and the place of the figures in them.
-const ROWS: [(&str, Step, Step, &str); 4] = [
-    ("A 288-byte command to its reply", Step::MemoryLatency, Step::MemoryRate, "/cases/0"),
-    (
-        "A 288-byte command, with the default durability",
-        Step::DiskLatency,
-        Step::DiskRate,
-        "/cases/0",
-    ),
-    ("An OUCH order to its acknowledgement", Step::Exchange, Step::Exchange, "/paths/ouch"),
-    ("A FIX order to its acknowledgement", Step::Exchange, Step::Exchange, "/paths/fix"),
+const ROWS: [(&str, Step, Step, &str); 6] = [
+    (COMMAND, Step::DiskLatency, Step::DiskRate, "/cases/0"),
+    (COMMAND, Step::MemoryLatency, Step::MemoryRate, "/cases/0"),
+    (OUCH_ORDER, Step::DiskExchange, Step::DiskExchange, "/paths/ouch"),
+    (OUCH_ORDER, Step::Exchange, Step::Exchange, "/paths/ouch"),
+    (FIX_ORDER, Step::DiskExchange, Step::DiskExchange, "/paths/fix"),
+    (FIX_ORDER, Step::Exchange, Step::Exchange, "/paths/fix"),
 ];
+const COMMAND: &str = "A 288-byte command to its reply";
+const OUCH_ORDER: &str = "An OUCH order to its acknowledgement";
+const FIX_ORDER: &str = "A FIX order to its acknowledgement";
+
+/// What a commit has waited for in a run. In the files of earlier releases, only the leader synced.
+fn awaited(saved: &Saved, step: Step) -> &'static str {
+    if !step.needs_disk() {
+        "Memory"
+    } else if saved.runs.get(&step).and_then(Measured::durability) == Some("disk/memory") {
+        "The leader's disk"
+    } else {
+        "A majority's disks (default)"
+    }
+}
 
 pub(super) fn rows(saved: &Saved) -> Vec<[String; 5]> {
     let row = |(name, latency, rate, place): (&str, Step, Step, &str)| {
@@ -41,7 +52,7 @@ pub(super) fn rows(saved: &Saved) -> Vec<[String; 5]> {
         };
         Some([
             name.to_owned(),
-            if latency.needs_disk() { "The leader's disk" } else { "Memory" }.to_owned(),
+            awaited(saved, latency).to_owned(),
             cell(latency, "p50_us", " µs")?,
             cell(latency, "p99_us", " µs")?,
             cell(rate, "per_second", "")?,

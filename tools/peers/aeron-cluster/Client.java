@@ -21,8 +21,8 @@ import org.agrona.concurrent.YieldingIdleStrategy;
  * The load generator. It runs its media driver on its own thread, which saves two context switches per command.
  *
  * <p>Arguments: directory, ingress endpoints. Each order is answered with one line of JSON:
- * {@code latency MS}, {@code throughput MS IN_FLIGHT BYTES}, {@code rate WARM_UP_MS MS PER_SECOND GATHER_US}, and
- * {@code failover}, which first prints a line with the member that the parent must kill.
+ * {@code latency MS BYTES}, {@code throughput MS IN_FLIGHT BYTES}, {@code rate WARM_UP_MS MS PER_SECOND GATHER_US},
+ * and {@code failover}, which first prints a line with the member that the parent must kill.
  */
 final class Client {
     private static final int COMMAND_BYTES = 32;
@@ -99,7 +99,7 @@ final class Client {
             String[] words = order.split(" ");
             long[] numbers = Arrays.stream(words).skip(1).mapToLong(Long::parseLong).toArray();
             System.out.println(switch (words[0]) {
-                case "latency" -> latency(TimeUnit.MILLISECONDS.toNanos(numbers[0]));
+                case "latency" -> latency(TimeUnit.MILLISECONDS.toNanos(numbers[0]), numbers[1]);
                 case "throughput" -> throughput(TimeUnit.MILLISECONDS.toNanos(numbers[0]), numbers[1], numbers[2]);
                 case "rate" -> rate(
                     new Schedule(numbers[0], numbers[1], numbers[2]), TimeUnit.MICROSECONDS.toNanos(numbers[3]));
@@ -110,7 +110,8 @@ final class Client {
     }
 
     /** Sends one command at a time. */
-    private String latency(long durationNs) {
+    private String latency(long durationNs, long bytes) {
+        messageBytes = Math.toIntExact(bytes);
         latencies.clear();
         long begin = System.nanoTime();
         for (long now = begin; now - begin < durationNs && latencies.hasRoom(); ) {
@@ -123,6 +124,7 @@ final class Client {
             now = System.nanoTime();
             latencies.add(now - sentAt);
         }
+        messageBytes = COMMAND_BYTES;
         return "{" + latencies.percentiles() + "}";
     }
 

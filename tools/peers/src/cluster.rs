@@ -120,7 +120,7 @@ impl Cluster {
         let mut cluster = Self { client, members, syncs, _hosts: hosts };
         if tuning.merges {
             // Members can merge only after the session is open.
-            cluster.ask("latency 200")?;
+            cluster.ask("latency 200 32")?;
             cluster.members.iter().for_each(|member| member.order("merge"));
         }
         Ok(cluster)

@@ -24,7 +24,7 @@ const OPEN_LOOP_LEAD_IN_MS: u64 = 5000;
 pub(crate) enum Load {
     /// Throughput of [`ORDER_BYTES`], in rounds that include Quorate's snapshots and retention.
     Steady,
-    /// One command at a time.
+    /// One command of [`ORDER_BYTES`] at a time.
     Single,
     Throughput,
     /// Throughput with `--deep` commands in flight.
@@ -128,7 +128,7 @@ impl Load {
         };
         let throughput = |bytes: u64| closed(&|ms| format!("throughput {ms} {variant} {bytes}"));
         match self {
-            Self::Single => closed(&|ms| format!("latency {ms}")),
+            Self::Single => closed(&|ms| format!("latency {ms} {ORDER_BYTES}")),
             Self::Throughput | Self::Deep => throughput(COMMAND_BYTES),
             Self::Rate(rate) => vec![format!("rate {lead_in_ms} {ms} {rate} {variant}")],
             Self::Steady => throughput(ORDER_BYTES),
@@ -159,7 +159,7 @@ impl Load {
                 closed(SIZE_IN_FLIGHT),
                 2 * self.turn_ms(settings)
             ),
-            Self::Single => closed(1),
+            Self::Single => format!("{} --payloads {ORDER_BYTES}", closed(1)),
             Self::Throughput => closed(IN_FLIGHT),
             Self::Deep | Self::Packed => closed(settings.deep),
             Self::Rate(rate) => format!(

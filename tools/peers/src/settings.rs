@@ -30,8 +30,8 @@ const USAGE: &str = "usage: aeron-cluster [OPTIONS]
   --seconds S             length of each measurement [default: 0.5]
   --warm-up S             seconds of load before a new Aeron cluster is measured [default: 10]
   --deep N                commands in flight for `deep` and `packed` [default: 16384]
-  --sync                  sync the log on every member of both systems
-  --sync-leader           sync the log on the leader alone, as Quorate does by default
+  --sync                  sync the log on every member of both systems, as Quorate does by default
+  --sync-leader           sync the log on the leader alone
   --leader-disk           as --sync-leader, with the followers' logs in memory, so the leader has the disk alone
   --loss PERCENT          drop this share of all UDP datagrams, in a new network namespace; needs root and nftables
   --namespaces            use network namespaces with 1,500-byte links; needs root, and skips `curve`
@@ -57,7 +57,7 @@ other hosts, as in `quorate-bench suite`:
   --host-timeout SECONDS  end the run and clean up after a silence of this length [default: 30]
 loads:
   steady          288-byte commands per second, while Quorate takes snapshots and deletes old log
-  single          latency of one 32-byte command at a time
+  single          latency of one 288-byte command at a time
   throughput      commands per second with 1,024 in flight
   deep            the same with --deep in flight
   curve           latency at each of --rates, from the time at which each command was due
