@@ -304,7 +304,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         }
     }
 
-    /// Whether the log has changed since the last [`Syncer::step`] looked at it, or a message is waiting. Check this before sleeping.
+    /// Whether the log has changed since the last [`Syncer::step`], or a message is waiting. Check this before sleeping.
     #[must_use]
     pub fn has_mail(&self) -> bool {
         self.verified() != self.seen
