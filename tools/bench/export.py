@@ -19,7 +19,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients/bench"))
 from psycopg import sql
 
 import quorate
-from cluster import PATIENCE_S, Cluster
+from cluster import DATA_DIR, PATIENCE_S, Cluster
 from postgres import Postgres
 from quorate.export._rows import COLUMNS
 
@@ -135,7 +135,7 @@ def main() -> None:
     if given.rows < 1 or given.rounds < 1:
         parser.error("--rows and --rounds must be at least 1")
     with (
-        tempfile.TemporaryDirectory() as directory,
+        tempfile.TemporaryDirectory(dir=DATA_DIR) as directory,
         Cluster(given.program.resolve(), Path(directory), "", SETTINGS) as cluster,
         Postgres() as server,
     ):

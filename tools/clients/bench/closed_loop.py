@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster import Cluster
+from cluster import DATA_DIR, Cluster
 
 PACKAGE = Path(__file__).resolve().parent.parent
 
@@ -52,7 +52,7 @@ def main() -> None:
     parser.add_argument("--profile", default="release", choices=["release", "dev"], help="how to build the clients")
     parser.add_argument("--rounds", type=positive, default=21, help="rounds per client")
     parser.add_argument("--commands", type=positive, default=10_000, help="commands per round")
-    parser.add_argument("--dir", default="/dev/shm", help="where the nodes keep their data")
+    parser.add_argument("--dir", default=DATA_DIR, help="where the nodes keep their data")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the nodes")
     options = parser.parse_args()
     if (quorate := shutil.which(options.quorate)) is None:

@@ -12,6 +12,8 @@ from pathlib import Path
 
 NODES = range(3)
 PATIENCE_S = 60
+# A node refuses a data directory on tmpfs, which /tmp is on many hosts.
+DATA_DIR = "/var/tmp"
 
 
 def reserve_ports() -> socket.socket:

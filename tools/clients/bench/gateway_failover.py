@@ -18,7 +18,7 @@ from collections import Counter
 from pathlib import Path
 
 from closed_loop import build_c, positive
-from cluster import NODES, PATIENCE_S, Cluster
+from cluster import DATA_DIR, NODES, PATIENCE_S, Cluster
 
 # The values of quorate_status.
 OK, UNKNOWN = 0, 10
@@ -89,7 +89,7 @@ def main() -> None:
     parser.add_argument("--interval-ms", type=positive, default=100, help="the least time between a session's commands")
     parser.add_argument("--failovers", type=positive, default=5, help="how often to kill the leader")
     parser.add_argument("--seconds", type=float, default=2, help="how long to run undisturbed around each failover")
-    parser.add_argument("--dir", default="/dev/shm", help="where the nodes keep their data")
+    parser.add_argument("--dir", default=DATA_DIR, help="where the nodes keep their data")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the nodes")
     options = parser.parse_args()
     if (quorate := shutil.which(options.quorate)) is None:

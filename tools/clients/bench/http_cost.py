@@ -18,7 +18,7 @@ from http.client import HTTPResponse
 from pathlib import Path
 
 from closed_loop import PACKAGE, build_c, positive
-from cluster import PATIENCE_S, Cluster
+from cluster import DATA_DIR, PATIENCE_S, Cluster
 from http_gateway import Caller, Gateway, subscribers
 
 TRANSFER = {"Transfer": {"from": "1", "to": "1", "amount": "1"}}
@@ -116,7 +116,7 @@ def main() -> None:
     parser.add_argument("--commands", type=positive, default=10_000, help="commands in a round of the C client")
     parser.add_argument("--sessions", type=positive, default=256, help="sessions that send together")
     parser.add_argument("--followers", type=positive, default=1000, help="callers that follow the stream")
-    parser.add_argument("--dir", default="/dev/shm", help="where the nodes keep their data")
+    parser.add_argument("--dir", default=DATA_DIR, help="where the nodes keep their data")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the nodes")
     options = parser.parse_args()
     for program in (options.payments, options.gateway):

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import quorate
 from closed_loop import positive
-from cluster import Cluster
+from cluster import DATA_DIR, Cluster
 
 WINDOW = [bytes(32)] * 1024
 
@@ -61,7 +61,7 @@ def main() -> None:
     parser.add_argument("--baseline", type=Path, help="a directory with another version, from `pip install --target`")
     parser.add_argument("--rounds", type=positive, default=5, help="rounds per way")
     parser.add_argument("--seconds", type=float, default=0.7, help="the length of a round")
-    parser.add_argument("--dir", default="/dev/shm", help="where the nodes keep their data")
+    parser.add_argument("--dir", default=DATA_DIR, help="where the nodes keep their data")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the nodes")
     parser.add_argument("--measure", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args()

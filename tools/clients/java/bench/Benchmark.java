@@ -18,7 +18,6 @@ import java.util.concurrent.CompletableFuture;
 /** The Java side of compare.py. It does the same as reference.rs. */
 final class Benchmark {
   private static final Duration TIMEOUT = Duration.ofSeconds(10);
-  private static final byte[] COMMAND = new byte[32];
 
   private Benchmark() {}
 
@@ -33,16 +32,17 @@ final class Benchmark {
       String[] words = line.split(" ");
       int window = Integer.parseInt(words[1]);
       int commands = Integer.parseInt(words[2]);
-      long nanos = Long.parseLong(words[3]);
+      byte[] command = new byte[Integer.parseInt(words[3])];
+      long nanos = Long.parseLong(words[4]);
       Config config = Config.of(Path.of(arguments[0])).withInFlightMax(window);
       long median;
       if (words[0].equals("polled")) {
         try (PolledClient client = PolledClient.connect(config)) {
-          median = medianNanos(count -> polled(client, window, count), commands, nanos);
+          median = medianNanos(count -> polled(client, window, command, count), commands, nanos);
         }
       } else {
         try (Client client = Client.connect(config)) {
-          median = medianNanos(count -> shared(client, window, count), commands, nanos);
+          median = medianNanos(count -> shared(client, window, command, count), commands, nanos);
         }
       }
       System.out.println(median);
@@ -61,11 +61,11 @@ final class Benchmark {
     return times.get(times.size() / 2);
   }
 
-  private static void polled(PolledClient client, int window, int commands)
+  private static void polled(PolledClient client, int window, byte[] command, int commands)
       throws InterruptedException {
     int sent = 0;
     while (sent < commands || client.inFlight() > 0) {
-      while (sent < commands && client.inFlight() < window && client.send(COMMAND) > 0) {
+      while (sent < commands && client.inFlight() < window && client.send(command) > 0) {
         sent++;
       }
       Answer answer = client.poll(TIMEOUT);
@@ -75,13 +75,13 @@ final class Benchmark {
     }
   }
 
-  private static void shared(Client client, int window, int commands) {
+  private static void shared(Client client, int window, byte[] command, int commands) {
     Queue<CompletableFuture<Reply>> pending = new ArrayDeque<>();
     for (int sent = 0; sent < commands; sent++) {
       if (pending.size() == window) {
         pending.remove().join();
       }
-      pending.add(client.execute(COMMAND));
+      pending.add(client.execute(command));
     }
     pending.forEach(CompletableFuture::join);
   }

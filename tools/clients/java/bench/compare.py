@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compare the Java clients with the Rust clients, in alternating rounds on one group of three nodes.
 
-`polled` is PolledClient beside UdpClient, and `shared` is Client beside quorate::Client. Commands have 32 bytes.
+`polled` is PolledClient beside UdpClient, and `shared` is Client beside quorate::Client.
 Latency has one in flight. Throughput is that of the median burst of 32 windows. Each ratio is Java to Rust, and the
 median of the rounds' ratios. Build the jar first, with `mvn package` and the same profile.
 """
@@ -18,11 +18,11 @@ from pathlib import Path
 from statistics import median
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "bench"))
-from cluster import Cluster
+from cluster import DATA_DIR, Cluster
 
 HERE = Path(__file__).resolve().parent
 PACKAGE = HERE.parents[1]
-# By default the logs are in memory.
+# It bounds the space that the logs take.
 SETTINGS = [f"retention.size_bytes={256 << 20}"]
 
 
@@ -44,7 +44,7 @@ def median_ns(program: "subprocess.Popen[str]", instruction: str, seconds: float
 
 
 def compare(programs: dict[str, "subprocess.Popen[str]"], client: str, commands: int, options: argparse.Namespace) -> None:
-    instruction = f"{client} {options.window} {commands}"
+    instruction = f"{client} {options.window} {commands} {options.bytes}"
     # Warms up the JIT compiler.
     median_ns(programs["java"], instruction, 8 * options.seconds)
     figures: dict[str, list[float]] = {name: [] for name in programs}
@@ -66,11 +66,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=11, help="rounds per client and measure")
     parser.add_argument("--seconds", type=float, default=0.2, help="length of a round")
     parser.add_argument("--window", type=int, default=256, help="commands in flight, for throughput")
-    parser.add_argument("--dir", default="/dev/shm", help="where the nodes keep their data")
+    parser.add_argument("--bytes", type=int, default=32, help="size of a command")
+    parser.add_argument("--dir", default=DATA_DIR, help="where the nodes keep their data")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the nodes")
     options = parser.parse_args()
-    if min(options.rounds, options.seconds, options.window) <= 0:
-        parser.error("--rounds, --seconds and --window must be positive")
+    if min(options.rounds, options.seconds, options.window, options.bytes) <= 0:
+        parser.error("--rounds, --seconds, --window and --bytes must be positive")
     if (quorate := shutil.which(options.quorate)) is None:
         parser.error(f"cannot find the program {options.quorate}; pass --quorate PATH")
     if (jar := max(HERE.parent.glob("target/quorate-*.jar"), key=os.path.getmtime, default=None)) is None:
