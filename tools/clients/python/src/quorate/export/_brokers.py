@@ -6,7 +6,7 @@ import contextlib
 import itertools
 import logging
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
 from confluent_kafka import (
@@ -161,7 +161,7 @@ class Brokers:
         self._producer = self._client(Producer, config)
         self._producer.init_transactions(self._answer_s)
 
-    def write(self, records: dict[str, Sequence[Record]]) -> dict[str, int]:
+    def write(self, records: dict[str, Iterable[Record]]) -> dict[str, int]:
         """Begins a transaction with these records, and returns the offset of each topic's last one.
 
         After an error, this object must be closed.
@@ -178,11 +178,7 @@ class Brokers:
         self.failures.clear()
         self._producer.begin_transaction()
         try:
-            for topic, its_records in records.items():
-                for key, value, headers in its_records[:-1]:
-                    self._producer.produce(topic, value, key, 0, headers=headers)
-                for key, value, headers in its_records[-1:]:
-                    self._producer.produce(topic, value, key, 0, headers=headers, on_delivery=note)
+            topics = sum(self._produce(topic, iter(its_records), note) for topic, its_records in records.items())
             if self._producer.flush(self._answer_s):
                 raise _timed_out(self._answer_s)
         except KafkaException as error:
@@ -190,7 +186,7 @@ class Brokers:
             if code(error) in (KafkaError._STATE, KafkaError._FATAL):
                 self._producer.begin_transaction()
             raise
-        if len(offsets) < sum(map(bool, records.values())):
+        if len(offsets) < topics:
             # A transaction with a failed record cannot be committed, so this raises the cause.
             self.commit()
         return offsets
@@ -205,6 +201,20 @@ class Brokers:
 
     def has_open_transaction(self, topic: str) -> bool:
         return self.end(topic, IsolationLevel.READ_COMMITTED) < self.end(topic, IsolationLevel.READ_UNCOMMITTED)
+
+    def _produce(self, topic: str, records: Iterator[Record], note: Callable[[KafkaError | None, Message], None]) -> bool:
+        """Queues the records, and returns whether there was one. Only the last one's delivery is passed to `note`."""
+        assert self._producer is not None
+        if (first := next(records, None)) is None:
+            return False
+        produce = self._producer.produce
+        key, value, headers = first
+        for following in records:
+            # The library is slow to parse named arguments.
+            produce(topic, value, key, 0, None, None, 0, headers)
+            key, value, headers = following
+        produce(topic, value, key, 0, on_delivery=note, headers=headers)
+        return True
 
     def _describe(self, topic: str) -> Any:
         return self._result(self._admin.describe_topics(TopicCollection([topic]), request_timeout=self._answer_s)[topic])

@@ -12,7 +12,7 @@ import contextlib
 import itertools
 import math
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Message
 
@@ -46,11 +46,11 @@ _HOURLY_SEGMENTS = {"segment.ms": "3600000"}
 _LANDMARK_ROWS = 4096
 _UNUSED = Stored(Progress(Source("", ""), 0, None), None)
 # It is only written to be aborted. A compacted topic needs a key.
-_VOID: Record = ("void", None, [])
+_VOID: Record = ("void", None, {})
 
 
 def _progress_record(stored: Stored) -> Record:
-    return _records.PROGRESS_KEY, _records.encode_progress(stored), []
+    return _records.PROGRESS_KEY, _records.encode_progress(stored), {}
 
 
 class Kafka:
@@ -163,7 +163,7 @@ class _Topic:
 
     def append(self, before: Progress, position: str, batch: Batch, values: list[bytes | None], repair: Repair) -> bool:
         room = self._record_bytes_max - _records.OVERHEAD_BYTES
-        sizes = [len(data if value is None else value) for data, value in zip(batch.data, values, strict=True)]
+        sizes = list(map(len, _records.contents(batch, values)))
         too_large = [index for index, size in enumerate(sizes) if size > room]
         # An operator may have raised the limit since the producer was made.
         if too_large and self._current_bytes_max() != self._record_bytes_max:
@@ -173,9 +173,10 @@ class _Topic:
             raise RefusedError(
                 f"{refusals[0]}\nraise that setting, or run again with --set-aside, which writes a record without the value"
             )
-        messages = _records.messages(batch, values, {batch.overall_numbers[index] for index in too_large})
-        records = [*_records.notices(repair), *messages]
-        if not self._commit(records, _records.last_mark(repair, batch), before._replace(position=position)):
+        notices = list(_records.notices(repair))
+        records = itertools.chain(notices, _records.messages(batch, values, too_large))
+        mark = _records.last_mark(repair, batch)
+        if not self._commit(records, len(notices) + len(batch), mark, before._replace(position=position)):
             return False
         for refusal in refusals:
             report(f"{refusal}\nits record has the kind `refused`, and no value")
@@ -271,21 +272,22 @@ class _Topic:
                 )
             yield stored
 
-    def _commit(self, records: list[Record], mark: _records.Mark | None, progress: Progress) -> bool:
+    def _commit(self, records: Iterable[Record], count: int, mark: _records.Mark | None, progress: Progress) -> bool:
         """Returns False, and commits nothing, if the topic has lost records. A producer can outlive its broker's restart."""
-        expected = self._next_offset + len(records) - 1
+        expected = self._next_offset + count - 1
         tail = self._tail if mark is None else Tail(self._topic_id, expected, mark)
+        # With the progress first, one request adds both topics to the transaction.
         offsets = self._brokers.write(
-            {self._topic: records, self._progress_topic: [_progress_record(Stored(progress, tail))]}
+            {self._progress_topic: [_progress_record(Stored(progress, tail))], self._topic: records}
         )
         # Kafka accepts a transaction only after it has written the commit marker of the previous one.
-        reached = offsets[self._topic] if records else self._brokers.end(self._topic, IsolationLevel.READ_UNCOMMITTED) - 1
+        reached = offsets[self._topic] if count else self._brokers.end(self._topic, IsolationLevel.READ_UNCOMMITTED) - 1
         if reached < expected:
             self._brokers.abort()
             return False
         self._brokers.commit()
         self._tail = tail
-        if records:
+        if count:
             # The commit marker takes an offset too.
             self._next_offset = reached + 2
         return True

@@ -3,7 +3,7 @@
 import json
 import re
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from confluent_kafka import Message
@@ -15,9 +15,10 @@ PROGRESS_KEY = "progress"
 # More than a record's key, headers and framing take, with the header of its batch.
 OVERHEAD_BYTES = 512
 _VERSION = 1
+_CHECKSUM = b"%08x"
 _MESSAGE_KINDS = (b"json", b"bytes", b"refused")
 
-Headers = list[tuple[str, str | bytes | None]]
+Headers = dict[str, str | bytes | None]
 # The key, the value and the headers.
 Record = tuple[str | None, bytes | None, Headers]
 
@@ -46,37 +47,38 @@ class Stored(NamedTuple):
 
 
 def checksum(data: bytes) -> bytes:
-    return b"%08x" % zlib.crc32(data)
+    return _CHECKSUM % zlib.crc32(data)
 
 
-def messages(batch: Batch, values: list[bytes | None], refused: set[int]) -> Iterator[Record]:
-    """The messages whose overall numbers are in `refused` get no value."""
-    columns = zip(
-        batch.streams,
-        batch.overall_numbers,
-        batch.numbers,
-        batch.sequences,
-        batch.timestamps_ns,
-        batch.data,
-        values,
-        strict=True,
-    )
-    for stream, overall_number, number, entry, timestamp_ns, data, value in columns:
-        kind = b"json"
-        if overall_number in refused:
-            kind = b"refused"
-            value = None
-        elif value is None:
-            kind = b"bytes"
-            value = data
-        headers: Headers = [
-            ("kind", kind),
-            ("overall_number", b"%d" % overall_number),
-            ("number", b"%d" % number),
-            ("entry", b"%d" % entry),
-            ("timestamp_ns", b"%d" % timestamp_ns),
-            ("crc32", checksum(data)),
-        ]
+def _texts(pattern: bytes, numbers: Iterable[int]) -> list[bytes]:
+    """Formats all numbers in one call, which is faster than a call for each."""
+    arguments = tuple(numbers)
+    return ((pattern + b" ") * len(arguments) % arguments).split()
+
+
+def contents(batch: Batch, values: list[bytes | None]) -> list[bytes]:
+    """Each message's JSON, or else its bytes."""
+    return [data if value is None else value for data, value in zip(batch.data, values, strict=True)]
+
+
+def messages(batch: Batch, values: list[bytes | None], refused: Iterable[int]) -> Iterator[Record]:
+    """Makes the records on demand, so that the first are on their way meanwhile. Those at `refused` get no value."""
+    kinds = [b"bytes" if value is None else b"json" for value in values]
+    sent: list[bytes | None] = [*contents(batch, values)]
+    for index in refused:
+        kinds[index] = b"refused"
+        sent[index] = None
+    numbers = [_texts(b"%d", it) for it in (batch.overall_numbers, batch.numbers, batch.sequences, batch.timestamps_ns)]
+    columns = zip(batch.streams, sent, kinds, *numbers, _texts(_CHECKSUM, map(zlib.crc32, batch.data)), strict=True)
+    for stream, value, kind, overall_number, number, entry, timestamp_ns, crc32 in columns:
+        headers: Headers = {
+            "kind": kind,
+            "overall_number": overall_number,
+            "number": number,
+            "entry": entry,
+            "timestamp_ns": timestamp_ns,
+            "crc32": crc32,
+        }
         yield stream, value, headers
 
 
@@ -89,7 +91,7 @@ def notices(repair: Repair) -> Iterator[Record]:
 
 
 def _notice(kind: str, **numbers: int) -> Record:
-    headers: Headers = [("kind", kind), *((name, str(number)) for name, number in numbers.items())]
+    headers: Headers = {"kind": kind, **{name: str(number) for name, number in numbers.items()}}
     return None, json.dumps({"kind": kind, **numbers}).encode(), headers
 
 
