@@ -14,7 +14,7 @@ from ._held import Held
 from ._line import AsyncLine, AsyncPlace, coroutine_method
 from ._native import FilePath, Handle, Kind, check, lib
 from ._pending import AsyncPending, Results
-from ._requests import LocalRead, Request, listed, local_query, named_open, takeover
+from ._requests import LocalRead, LoneCommand, Request, SchemaNeeded, listed, local_query, named_open, takeover
 from ._takeover import Takeover
 
 
@@ -236,8 +236,20 @@ class AsyncClient:
             return self._client._send(self._inbox.watched(), AsyncPending, command, timeout, deadline_ns)
         self._inbox.check_loop()
         with self._client._sending:
-            request = Request(Kind.COMMAND, [command], timeout, self._held.converter("command"), deadline_ns)
+            request = self._command(command, timeout, deadline_ns)
+        if isinstance(request, LoneCommand):
+            return self._client._send_lone(self._inbox.watched(), AsyncPending, request)
         return self._enqueue(request)[0]
+
+    def _command(self, command: object, timeout: float | None, deadline_ns: int | None) -> LoneCommand | Request:
+        """Only a `Request` can be held until the schema arrives."""
+        convert = self._held.converter("command")
+        if not self._client._held:
+            try:
+                return LoneCommand(command, timeout, convert, deadline_ns)
+            except SchemaNeeded:
+                pass
+        return Request(Kind.COMMAND, [command], timeout, convert, deadline_ns)
 
     def _enqueue(self, request: Request, handle: Handle | None = None) -> list[AsyncPending]:
         return self._held.enqueue(request, handle)

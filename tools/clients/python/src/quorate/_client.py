@@ -24,7 +24,18 @@ from ._events import Events
 from ._line import Line, Place
 from ._native import Data, FilePath, Handle, Kind, Status, check, lib, usable
 from ._pending import BYTES, Pending, Results
-from ._requests import Convert, Form, LocalRead, Request, listed, local_query, named_open, schema_probe, takeover
+from ._requests import (
+    Convert,
+    Form,
+    LocalRead,
+    LoneCommand,
+    Request,
+    listed,
+    local_query,
+    named_open,
+    schema_probe,
+    takeover,
+)
 from ._takeover import Takeover
 from ._values import Layouts
 
@@ -41,6 +52,7 @@ _STALL_S = 1
 GRACE_S = 1
 
 _queue_send = _native.quick.quorate_queue_send
+_queue_request = _native.quick.quorate_queue_request
 
 
 class Client:
@@ -379,7 +391,7 @@ class Client:
         return deadline_ns if deadline_ns < _native.UINT64_MAX else None
 
     def _prepare(self, command: object, timeout: float | None) -> None:
-        if type(command) is not bytes and not isinstance(command, Data):
+        if type(command) is not bytes and not self._takes_json and not isinstance(command, Data):
             with self._sending:
                 self._require_schema(type(command), timeout)
         if self._credit < 0:
@@ -415,16 +427,28 @@ class Client:
         handle = self._handle
         if type(command) is not bytes or timeout is not None or deadline_ns is not None or handle is None:
             with self._sending:
-                request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout), deadline_ns)
-            return self._enqueue(results, make, request)[0]
+                lone = LoneCommand(command, timeout, self._converter("command", timeout), deadline_ns)
+            return self._send_lone(results, make, lone)
         token, length = next(results.tokens), len(command)
         self._credit -= length + _OVERHEAD_BYTES
         results.running[token] = pending = make(results, BYTES)
         if status := _queue_send(results.handle._as_parameter_, handle._as_parameter_, command, length, token):
-            del results.running[token]
-            with self._sending:
-                check(status)
+            self._refuse(results, token, status)
         return pending
+
+    def _send_lone(self, results: Results, make: type[P], command: LoneCommand) -> P:
+        handle = _view(self._handle, command)
+        token = next(results.tokens)
+        self._credit -= command.length + _OVERHEAD_BYTES
+        results.running[token] = pending = make(results, command.form)
+        if status := _queue_request(results.handle._as_parameter_, handle._as_parameter_, command.native, token):
+            self._refuse(results, token, status)
+        return pending
+
+    def _refuse(self, results: Results, token: int, status: int) -> None:
+        del results.running[token]
+        with self._sending:
+            check(status)
 
     def _enqueue(
         self, results: Results, make: Callable[[Results, Form], P], request: Request, handle: Handle | None = None
@@ -495,7 +519,7 @@ def _fixed_deadline(deadline_ns: int, max_age: float | None) -> int:
     return checked
 
 
-def _view(handle: Handle | None, request: Request) -> Handle:
+def _view(handle: Handle | None, request: Request | LoneCommand) -> Handle:
     """Returns a handle to the client that gives commands the request's deadline."""
     handle = usable(handle, "client")
     return handle if request.deadline_ns is None else Handle("shared", "shared_with_deadline", handle, request.deadline_ns)

@@ -47,6 +47,8 @@ def _jsonable(value: object) -> Any:
 
 
 _to_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=_jsonable).encode
+# The library's JSON is UTF-8 without white space, which `json.loads` would take longer to find out than to parse.
+_from_json = json.JSONDecoder().raw_decode
 
 
 @dataclass(slots=True)
@@ -133,6 +135,18 @@ class Request:
             raise InvalidError(f"the request has {longest} bytes; the limit is {limit}")
 
 
+class LoneCommand:
+    """A cheaper `Request` for one command. It cannot wait for the schema, and so passes SchemaNeeded on."""
+
+    def __init__(self, value: object, timeout: float | None, convert: Convert, deadline_ns: int | None) -> None:
+        data = encode(value, convert)
+        timeout_ns = 0 if timeout is None else _native.timeout_ns(timeout)
+        self.deadline_ns = deadline_ns
+        self.length = len(data)
+        self.form = form = Form(Kind.COMMAND, None if isinstance(value, Data) else type(value))
+        self.native = _native.Request(form.kind, form.json_type is not None, data, self.length, None, 0, timeout_ns)
+
+
 def schema_probe(of: type, timeout: float | None) -> Request:
     """Fetches the schema and sends nothing else: empty JSON ends with FieldError, or TypeError without a schema."""
     return Request(Kind.QUERY, [_Encoded(b"", of)], timeout)
@@ -181,7 +195,7 @@ class Form:
 
     def value(self, reply: bytes) -> Any:
         if self.json_type is not None:
-            return json.loads(reply)
+            return _from_json(reply.decode())[0]
         if self.kind == Kind.BATCH:
             return _native.batch_items(reply)
         return reply.decode() if self.kind == Kind.TICKET else reply

@@ -29,12 +29,16 @@ def is_plain(value: object) -> bool:
     if type(value) in _SCALARS:
         return True
     if isinstance(value, dict):
-        return all(map(is_plain, value)) and all(map(is_plain, value.values()))
-    if _fields(value) is not None:
+        parts = [*value, *value.values()]
+    elif type(value) is list:
+        parts = value
+    elif _fields(value) is not None:
         return False
-    if isinstance(value, list | tuple):
-        return _SCALARS.issuperset(map(type, value)) or all(map(is_plain, value))
-    return not isinstance(value, enum.Enum | Decimal | UUID | date)
+    elif isinstance(value, list | tuple):
+        parts = list(value)
+    else:
+        return not isinstance(value, enum.Enum | Decimal | UUID | date)
+    return _SCALARS.issuperset(map(type, parts)) or all(map(is_plain, parts))
 
 
 def snapshot(value: object) -> object:
