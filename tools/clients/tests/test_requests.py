@@ -44,6 +44,13 @@ def test_many_commands_keep_their_order_and_fail_alone(sequencer, book):
             quorate.Client(patient(book, **setting))
 
 
+def test_submitted_command_ends_at_its_own_timeout(fresh):
+    with quorate.Client(patient(fresh)) as client, frozen(fresh):
+        pending = client.submit(b"unanswered", timeout=0.2)
+        # The configured timeout would outlast this wait.
+        raised((quorate.UnknownOutcomeError, quorate.NotSentError), pending.result, PATIENCE_S / 2)
+
+
 def test_resumed_session_applies_an_unanswered_command_once(fresh):
     client, observer = quorate.Client(patient(fresh)), quorate.Client(patient(fresh))
     client.execute(b"answered")
