@@ -10,6 +10,12 @@ use quorate_data::node::admin::Admin;
 const ELECTION_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Runs `print`, and fails afterwards if the node may be outdated.
+pub(crate) fn listing(node: Admin<'_>, print: impl FnOnce() -> Outcome) -> Outcome {
+    await_leader(node);
+    unless_stale(node, print()?)
+}
+
 /// Precedes a listing, so that an ordinary failover does not fail it. The listing reports any error.
 pub(crate) fn await_leader(node: Admin<'_>) {
     let until = Instant::now() + ELECTION_TIME;

@@ -34,6 +34,8 @@ pub enum Stale {
     NoQuorum,
     #[error("the node has not caught up")]
     Behind,
+    #[error("the node has paused before an entry on which the service panics (Q-1271)")]
+    Paused,
 }
 
 /// A commit position, and when the leader stated it.
@@ -162,7 +164,9 @@ impl Currency {
         self.stale.filter(|stale| match stale {
             Stale::Diverged | Stale::Superseded(_) => true,
             Stale::Removed | Stale::SplitBrain(_) => at_end,
-            Stale::NoQuorum | Stale::Behind => at_end && now.since(self.last_current) >= GRACE_NS,
+            Stale::NoQuorum | Stale::Behind | Stale::Paused => {
+                at_end && now.since(self.last_current) >= GRACE_NS
+            }
         })
     }
 }

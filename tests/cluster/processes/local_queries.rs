@@ -210,8 +210,9 @@ fn the_program_asks_one_node_and_ends_with_1_where_that_refuses() {
     assert!(code == Some(1) && told.contains("--stale"), "{told}");
     assert_eq!(query(&group, &["--stale"]).0, Some(0), "however old");
     group.wait_until("the node has lost its leader", |statuses| statuses[0]["stale"].is_string());
-    for listing in ["identity", "names", "location"] {
-        let listed = group.run(other, listing, &["list"]);
+    let lists = ["identity", "names", "location", "member", "site"].map(|it| (it, &["list"][..]));
+    for (listing, args) in lists.into_iter().chain([("members", &[][..]), ("set", &[][..])]) {
+        let listed = group.run(other, listing, args);
         assert!(
             listed.status.code() == Some(1) && err(&listed).contains("may be stale"),
             "{listed:?}"

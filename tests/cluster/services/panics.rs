@@ -176,6 +176,9 @@ fn setting_node_skip_panics() {
     start_fragile(&mut group, [second]);
     let leads = leader(&mut group);
     assert_eq!(group.status(leads).unwrap()["paused_before"], entry);
+    group.wait_until("the pause is named as the cause", |statuses| {
+        statuses.iter().all(|status| status["health"]["problems"].to_string().contains("Q-1271"))
+    });
     assert_refused(&skip(&group, leads, entry, &["--wait", "1"]), "has not reported a pause");
     pause(&group, absent, entry);
     start_fragile(&mut group, [absent]);

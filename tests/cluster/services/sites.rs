@@ -298,9 +298,10 @@ fn site_that_took_over_rejoins_only_after_an_overwrite() {
     assert_eq!(leader(&mut group), 1);
     assert!(group.events(0).contains("`quorate rejoin` here"));
     group.wait_until("node 0 has diverged", |all| all[0]["diverged"]["code"] == "Q-1182");
-    let warning = |node| err(&group.run(node, "site", &["list"]));
-    assert!(warning(0).contains("has diverged (Q-1182), so its list of sites is out of date"));
-    assert!(!warning(1).contains("out of date"));
+    let stale = group.run(0, "site", &["list"]);
+    assert_eq!(stale.status.code(), Some(1));
+    assert!(err(&stale).contains("may be stale: the node's log has diverged"), "{stale:?}");
+    succeeds(&group, 1, "site", &["list"]);
 
     group.stop_all();
     succeeds(&group, 0, "recover", &["--overwrite", "--yes"]);

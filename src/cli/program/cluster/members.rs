@@ -22,12 +22,14 @@ use quorate_sdk::names::Endpoint;
 use serde_json::json;
 
 use super::departing_leader;
+use crate::currency::listing;
 use crate::destination::check_writable;
 use crate::failure::{Failure, Outcome};
 
 /// Show the members of the cluster
 ///
-/// A member that this node has not heard for 3 s is marked UNREACHABLE.
+/// A member that this node has not heard for 3 s is marked UNREACHABLE. Exits with 1 if the list may
+/// be outdated, because this node has no leader or is behind.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -177,8 +179,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
 }
 
 fn show(admin: Admin<'_>, all: bool, json: bool) -> Outcome {
-    let list = admin.ask(&Request::Members)?;
-    Ok(with_stdout(|out| print(out, &list, all, json).map(|()| EXIT_DONE)))
+    listing(admin, || {
+        let list = admin.ask(&Request::Members)?;
+        Ok(with_stdout(|out| print(out, &list, all, json).map(|()| EXIT_DONE)))
+    })
 }
 
 pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {

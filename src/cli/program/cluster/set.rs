@@ -15,6 +15,7 @@ use quorate_data::node::admin::NodeFlags;
 use quorate_sdk::config::units;
 use serde_json::json;
 
+use crate::currency::listing;
 use crate::failure::{Failure, Outcome};
 use crate::security::names::table::NameTable;
 
@@ -76,11 +77,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }
     let (target, _) = args.node.target_within(args.wait)?;
     let node = target.admin();
-    let status = match wanted {
-        Some(setting) => node.set(setting, Duration::from_secs(args.wait))?,
-        None => node.ask(&Request::Status)?,
-    };
-    Ok(print(args, &status))
+    match wanted {
+        Some(setting) => Ok(print(args, &node.set(setting, Duration::from_secs(args.wait))?)),
+        None => listing(node, || Ok(print(args, &node.ask(&Request::Status)?))),
+    }
 }
 
 fn print(args: &Args, status: &SettingsStatus) -> u8 {

@@ -20,6 +20,7 @@ use quorate_sdk::config::units;
 use serde_json::{Value, json};
 
 use super::recover_running;
+use crate::currency::listing;
 use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -45,7 +46,7 @@ pub(crate) struct Args {
 
 #[derive(clap::Subcommand)]
 enum Action {
-    /// Show each site and its lag
+    /// Show each site and its lag; exit with 1 if this node may be outdated
     List,
     /// Move the votes and the leadership to a site, without loss
     Switch {
@@ -100,7 +101,7 @@ pub(super) struct Caller<'a> {
 impl Caller<'_> {
     fn run(&self, action: &Action) -> Outcome {
         match action {
-            Action::List => self.warn_if_out_of_date(),
+            Action::List => return listing(self.node, || self.report(json!({}), true)),
             Action::Switch { name } => self.switch(*name)?,
             Action::Rename { old, new } => {
                 self.node
@@ -138,17 +139,6 @@ impl Caller<'_> {
 
     fn sites(&self) -> Result<Vec<Site>, Failure> {
         Ok(self.node.ask::<SiteList>(&Request::Sites)?.sites)
-    }
-
-    /// A node with another history knows only the sites that its own log records.
-    fn warn_if_out_of_date(&self) {
-        let Ok(status) = self.node.status() else { return };
-        let why = match (&status.diverged, &status.histories.superseded) {
-            (Some(event), _) => format!("this node has diverged ({})", event.code),
-            (None, Some(_)) => "this node's history is superseded".to_owned(),
-            (None, None) => return,
-        };
-        complain(&format!("warning: {why}, so its list of sites is out of date; ask another node"));
     }
 
     /// Returns whether this node has seen the site as `wanted` within `limit` and the deadline.

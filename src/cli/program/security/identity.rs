@@ -24,7 +24,7 @@ use quorate_sdk::security::credential::Credential;
 use serde_json::json;
 
 use super::names::advice::{check_hold, print_next_steps};
-use crate::currency::{await_leader, unless_stale};
+use crate::currency::listing;
 use crate::failure::{Failure, Outcome, print_line};
 use quorate_base::frame::levels::Capability;
 
@@ -111,10 +111,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let node = target.admin();
     let deadline = &*deadline;
     let changed = match &args.action {
-        Action::List { json } => {
-            await_leader(node);
-            return unless_stale(node, list(node, *json)?);
-        }
+        Action::List { json } => return listing(node, || list(node, *json)),
         Action::Issue { .. } if target.settings().is_some_and(|own| own.keys.file.is_none()) => {
             return Err(Failure::usage(NO_KEYS));
         }

@@ -26,7 +26,7 @@ use quorate_control::message;
 use quorate_control::monitor::histories::Apart;
 use quorate_io::process::resident_bytes;
 use quorate_sdk::line_writer::LineWriter;
-use quorate_subscription::currency::Verdict;
+use quorate_subscription::currency::{Stale, Verdict};
 
 impl ControlThread {
     pub(super) fn status(&self, now: Nanos) -> Status {
@@ -131,7 +131,12 @@ impl ControlThread {
 
     /// Whether the node is current.
     pub(super) fn currency(&self, now: Nanos) -> Verdict {
-        self.monitor.health.lag.judge(now, staleness(&self.controller))
+        let mut verdict = self.monitor.health.lag.judge(now, staleness(&self.controller));
+        // A short pause leaves a node current.
+        if verdict.stale == Some(Stale::Behind) && self.controller.skips().pause().is_some() {
+            verdict.stale = Some(Stale::Paused);
+        }
+        verdict
     }
 
     /// Why the node cannot follow a leader until an operator acts.

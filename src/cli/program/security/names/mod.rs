@@ -21,7 +21,7 @@ use quorate_sdk::config::units;
 use serde_json::json;
 
 use self::table::NameTable;
-use crate::currency::{await_leader, unless_stale};
+use crate::currency::listing;
 use crate::failure::{Failure, Outcome, print_line};
 use quorate_data::node::admin::Admin;
 
@@ -104,11 +104,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
     // A change must not be based on the table of a node that lags.
     let leader = NameTable::new(&deadline, Route::Leader);
     match &args.action {
-        Action::List { identity, json } => {
-            await_leader(Admin(&*deadline));
-            let code = print(&NameTable::new(&deadline, Route::Direct).list(*identity)?, *json);
-            unless_stale(Admin(&*deadline), code)
-        }
+        Action::List { identity, json } => listing(Admin(&*deadline), || {
+            Ok(print(&NameTable::new(&deadline, Route::Direct).list(*identity)?, *json))
+        }),
         Action::Keep(keep) if keep.names.is_empty() => {
             keep.run(leader, &deadline.excluding(read_names)?)
         }
