@@ -324,7 +324,7 @@ impl World {
             Event::Arrive { from, to, bytes } => self.arrive(from, to, bytes),
             Event::Control { to, bytes } => self.control_arrives(to, bytes),
             Event::CatchUp { from, to, index, message } => {
-                self.catch_up_arrives(from, to, index, message)
+                self.catch_up_arrives(from, to, index, message);
             }
             Event::Frame { from, to, index, end, bytes } => {
                 return self.frame_arrives(from, to, index, end, &bytes);

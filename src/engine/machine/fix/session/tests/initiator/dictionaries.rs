@@ -145,7 +145,9 @@ fn status_request_after_any_valid_request_is_valid() {
         for extent in [Extent::Least, Extent::Most] {
             for (earlier, cancel) in cases(&dictionary, extent) {
                 let mut line = line(11, None);
-                earlier.iter().for_each(|text| line.send(&[text]));
+                for text in &earlier {
+                    line.send(&[text]);
+                }
                 let requests = status_requests(&mut line, &cancel);
                 assert!(!requests.is_empty(), "{name}: {earlier:?} {cancel}");
                 for request in requests {

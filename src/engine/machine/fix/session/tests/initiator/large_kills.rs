@@ -103,7 +103,9 @@ fn command_does_not_succeed_while_cancels_are_stored() {
     for count in [None, Some(0)] {
         let mut line = line(11, None);
         line.cancel_with_one_each(ORDERS);
-        count.into_iter().for_each(|count| line.tell(&Command::Count(count)));
+        if let Some(count) = count {
+            line.tell(&Command::Count(count));
+        }
         line.operate(Action::Cancel);
         (0..STEP_MESSAGES).for_each(|id| line.end_order(id));
         assert!(!line.has_succeeded(), "{count:?}");
