@@ -144,6 +144,8 @@ fn settings(
     let mut also: Vec<_> = OUTPUT_KEYS.into_iter().zip(outputs).collect();
     // The hosts of the gateways get no trust file.
     also.push(("output.tls", "false".to_owned()));
+    // The report names a host whose directory is on tmpfs.
+    also.push(("disk.allow_tmpfs", "true".to_owned()));
     also.extend(PATIENCE.map(|(key, value)| (key, value.to_owned())));
     let fleet = fleet.clone();
     Ok(GroupSettings {
