@@ -40,6 +40,11 @@ impl Deadline {
         self.remaining().is_zero()
     }
 
+    /// Starts the wait again, because one step of a long list has succeeded.
+    pub fn renew(&self) {
+        *self.start() = Instant::now();
+    }
+
     /// Runs local `work`, such as a prompt, without counting its time.
     pub fn excluding<T>(&self, work: impl FnOnce() -> T) -> T {
         let begin = Instant::now();
@@ -120,6 +125,15 @@ mod tests {
             nearly_over(relay.clone(), left).ask(&Request::Members, Route::Leader).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
         assert!(*relay.0.lock().unwrap() <= left);
+    }
+
+    #[test]
+    fn renewed_deadline_lets_commands_through_again() {
+        let deadline = nearly_over(Arc::new(Relay::default()), Duration::ZERO);
+        let send = || deadline.send_within(&Request::Status, Route::Direct, GRACE);
+        assert!(send().is_err());
+        deadline.renew();
+        assert!(send().is_ok());
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(crate) struct Args {
     action: Action,
     #[command(flatten)]
     node: NodeFlags,
-    /// Wait this long for the changes to take effect
+    /// Wait this long for each change to take effect
     #[arg(long, value_name = "SECONDS", default_value_t = WAIT_S, value_parser = units::seconds)]
     #[arg(global = true)]
     wait: u64,
@@ -268,7 +268,7 @@ fn change_grants(
 }
 
 /// Sends one change per distinct item until one is refused. Then waits for those that were accepted,
-/// and prints a line for each.
+/// and prints a line for each. The deadline applies to each step, so that a list can have any length.
 fn apply_all<T: Ord>(
     node: Admin<'_>,
     deadline: &Deadline,
@@ -278,9 +278,14 @@ fn apply_all<T: Ord>(
     wait_for_first_entry(node, deadline)?;
     let (mut accepted, mut seen) = (Vec::new(), BTreeSet::new());
     let mut distinct = items.iter().filter(|item| seen.insert(*item));
-    let refusal = distinct.try_for_each(|item| send(item).map(|pending| accepted.push(pending)));
+    let refusal = distinct.try_for_each(|item| {
+        accepted.push(send(item)?);
+        deadline.renew();
+        Ok(())
+    });
     let mut retired = Vec::new();
     for pending in accepted {
+        deadline.renew();
         pending.wait(node, deadline)?;
         retired.extend(pending.retires());
         print_line(pending.done);
