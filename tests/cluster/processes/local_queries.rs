@@ -211,7 +211,13 @@ fn the_program_asks_one_node_and_ends_with_1_where_that_refuses() {
     assert_eq!(query(&group, &["--stale"]).0, Some(0), "however old");
     group.wait_until("the node has lost its leader", |statuses| statuses[0]["stale"].is_string());
     let lists = ["identity", "names", "location", "member", "site"].map(|it| (it, &["list"][..]));
-    for (listing, args) in lists.into_iter().chain([("members", &[][..]), ("set", &[][..])]) {
+    let others: [(&str, &[&str]); 4] = [
+        ("members", &[]),
+        ("set", &[]),
+        ("location", &["incidents"]),
+        ("location", &["show", "x"]),
+    ];
+    for (listing, args) in lists.into_iter().chain(others) {
         let listed = group.run(other, listing, args);
         assert!(
             listed.status.code() == Some(1) && err(&listed).contains("may be stale"),

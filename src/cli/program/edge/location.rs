@@ -375,6 +375,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let shows = matches!(
         args.act,
         LocationAct::List
+            | LocationAct::Incidents { .. }
             | LocationAct::One(Act::Show { .. })
             | LocationAct::System(Act::Show { .. })
             | LocationAct::Module(Act::Show { .. })
@@ -423,6 +424,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
             let is_open = view::<Vec<Incidents>>(&told).iter().any(|one| one.incidents != 0);
             Ok(if is_open { EXIT_FINDINGS } else { EXIT_DONE })
         }),
+        // An outdated node may lack a record that exists.
+        Err(LocationError::Refused(why)) if shows => {
+            Ok(Failure::refused(escape::text(&why)).report())
+        }
         Err(LocationError::Refused(why) | LocationError::Unsure(why)) => {
             Err(Failure::refused(escape::text(&why)))
         }
