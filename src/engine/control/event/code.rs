@@ -175,7 +175,9 @@ catalogue! {
     1119 CATCH_UP_STARTED Info
         "This node started to copy the log from another node. Meanwhile it does not count towards commit."
         "",
-    1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
+    1120 CATCH_UP_COMPLETED Info
+        "This node has copied all that one source had. The event gives the bytes from that source. The node follows the leader's stream again, or starts another transfer if it is still behind."
+        "",
     1121 CATCH_UP_FAILED Warning
         "Catch-up from one node failed and is retried with the others. Each reason is reported once. A source that merely lacks the entries is reported only if catch-up makes no progress for 5 s."
         "No response: check `members.*.catch_up` and the firewall. Too slow: check that node's link and disk. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate rejoin`. Log could not be used: check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, run `quorate rejoin`.",
