@@ -226,6 +226,17 @@ mod tests {
     }
 
     #[test]
+    fn neighbour_that_failed_although_it_had_the_log_is_not_tried_again() {
+        let mut sources = Sources::new(NodeId(1), (0..2).map(NodeId));
+        sources.note_presence(Nanos(0), |_| true);
+        sources.note_failure(NodeId(0), Position(64));
+        sources.note_synced(NodeId(0), Position(64));
+        assert!(sources.nodes[0].offers(Position(64)), "it lacked the log when it failed");
+        sources.note_failure(NodeId(0), Position(64));
+        assert!(!sources.try_neighbour(Position(64)));
+    }
+
+    #[test]
     fn heard_peers_of_the_own_site_come_first_even_if_one_leads() {
         let mut sources = Sources::new(NodeId(1), (0..4).map(NodeId));
         sources.note_sites(|node| node.0 == 3);

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::catch_up::SnapshotRequest;
+use quorate_base::link::SnapshotPiece;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Commit, Leadership};
 
@@ -100,4 +102,37 @@ fn transfer_ends_although_no_further_connection_opens() {
 #[test]
 fn log_sync_uses_one_connection() {
     assert_eq!(fetch(Purpose::LeaderSync, |_| false), [0].into());
+}
+
+#[test]
+fn repeated_request_replaces_the_unsent_ones_from_its_place_on() {
+    let mut route = Route::new(Nanos(0), SOURCE, 7);
+    for index in [0, 1, 2, 1] {
+        route.queue(piece(index, catch_up()));
+    }
+    let offsets: Vec<_> = route.slots.iter().map(|slot| offset(&slot.request)).collect();
+    assert_eq!(offsets, [0, LANE_PIECE_BYTES]);
+}
+
+#[test]
+fn new_connection_is_checked_once() {
+    let mut route = Route::new(Nanos(0), SOURCE, 7);
+    route.width.on_echo(Nanos(0), 80 * MS, true);
+    let mut outputs = VecDeque::new();
+    for _ in 0..2 {
+        route.open_more(Nanos(0), &mut outputs);
+        assert_eq!(outputs.len(), 3, "four are open while their number grows");
+    }
+}
+
+#[test]
+fn snapshot_piece_answers_its_own_request_or_one_for_another_snapshot() {
+    let request = SnapshotRequest { number: 7, at_most: Position(64), from: 100 };
+    let answers = |position, from| {
+        let piece = SnapshotPiece { position: Position(position), from, ..Default::default() };
+        is_answer_to(&CatchUpAnswer::Part { number: 7, piece }, &CatchUpRequest::Snapshot(request))
+    };
+    assert!(answers(64, 100));
+    assert!(answers(32, 0));
+    assert!(!answers(64, 0));
 }
