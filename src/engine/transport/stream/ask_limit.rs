@@ -41,6 +41,8 @@ pub(crate) struct AskLimit {
     quickest_ns: u64,
     /// A retransmission has queued since the last loss.
     has_queued: bool,
+    /// The last loss came from a full link.
+    is_link_full: bool,
     halved_at: Nanos,
 }
 
@@ -52,6 +54,7 @@ impl AskLimit {
             rest_bytes: 0,
             quickest_ns: u64::MAX,
             has_queued: false,
+            is_link_full: false,
             halved_at: Nanos(0),
         }
     }
@@ -63,6 +66,10 @@ impl AskLimit {
 
     pub(crate) const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(crate) const fn is_link_full(&self) -> bool {
+        self.is_link_full
     }
 
     /// The least part of a gap that is worth a NAK of its own while others are outstanding.
@@ -85,7 +92,8 @@ impl AskLimit {
 
     /// Records that the retransmission of `bytes` has timed out.
     pub(crate) fn lost(&mut self, now: Nanos, bytes: u64, round_trip_ns: u64) {
-        if core::mem::take(&mut self.has_queued) {
+        self.is_link_full = core::mem::take(&mut self.has_queued);
+        if self.is_link_full {
             let carried = self.bytes.saturating_sub(bytes).max(self.bytes / 2);
             self.bytes = carried.max(BYTES_MIN.min(self.bytes));
             self.rest_bytes =

@@ -236,12 +236,15 @@ impl Receiver {
         self.tail
     }
     /// Whether new data is likely to be dropped, because the receiver is over a window behind `sent` or
-    /// the known tail, or because its list of gaps is filling up.
+    /// the known tail, or because its list of gaps is filling up. On a full link, new data also displaces the
+    /// retransmissions of a backlog, which are paced and fill whole datagrams.
     #[doc(hidden)]
     #[must_use]
     #[inline]
     pub fn is_overrun(&self, sent: Position) -> bool {
-        self.tail.max(sent) > self.window_end || self.gaps.len() > self.gaps.capacity() / 2
+        self.tail.max(sent) > self.window_end
+            || self.gaps.len() > self.gaps.capacity() / 2
+            || (self.waits_for_room && self.asks.is_link_full())
     }
     /// The round-trip estimate, measured from NAK to retransmission.
     #[must_use]
@@ -593,6 +596,28 @@ mod tests {
             rounds += 1;
         }
         assert!(rounds <= 5, "{rounds} round trips for 4 MiB");
+    }
+
+    #[test]
+    fn backlog_refuses_new_data_only_while_the_link_is_full() {
+        // After a first quick retransmission, the second takes `late_ns`, and the others are lost.
+        let after_loss = |late_ns: u64| {
+            let settings = ReceiverSettings { window_bytes: 4 << 20, ..Default::default() };
+            let mut receiver = Receiver::new(settings, Position(0));
+            receiver.on_tail(NOW, Position(1 << 20));
+            asked(&mut receiver, NOW);
+            receiver.on_data(NOW.plus(1000), Position(0), Position(1000), true, |_, _| {});
+            receiver.on_data(NOW.plus(late_ns), Position(1000), Position(2000), true, |_, _| {});
+            asked(&mut receiver, NOW.plus(Nanos::SECOND));
+            receiver
+        };
+        assert!(!after_loss(2000).is_overrun(Position(0)));
+        let mut queued = after_loss(50 * Nanos::MILLISECOND);
+        assert!(queued.is_overrun(Position(0)));
+        let later = NOW.plus(Nanos::SECOND + 1000);
+        queued.on_data(later, Position(2000), Position((1 << 20) - 1000), true, |_, _| {});
+        asked(&mut queued, later);
+        assert!(!queued.is_overrun(Position(0)), "all that is missing has been requested");
     }
 
     #[test]
