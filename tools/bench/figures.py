@@ -9,7 +9,6 @@ import hashlib
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterable
@@ -22,16 +21,14 @@ Json = dict[str, Any]
 ROOT = Path(__file__).resolve().parents[2]
 RUNS = ROOT / "tools/bench/runs"
 PAGES = {
-    "README.md": ["suite"],
+    "README.md": ["suite", "aeron"],
     "docs/how-to/size-a-cluster.md": ["state"],
     "docs/reference/performance.md": [
         "whole-suite",
         "stages",
-        "tails",
         "loads",
         "overload",
-        "builds",
-        "disk-latency",
+        "aeron",
         "aeron-rates",
         "aeron-latency",
         "commands",
@@ -39,47 +36,46 @@ PAGES = {
 }
 VALID_ROUNDS_MIN = 3
 PATIENCE_S = 900
-# As in quorate-bench.
+# The work of a virtual disk counts as stolen CPU time. A run on disk may therefore exceed the limit of quorate-bench, up to this.
 STOLEN_PERCENT_MAX = 5
+DISK_STOLEN_PERCENT_MAX = 15
+DISK_STEPS = ["disk-latency", "disk-exchange", "disk-rate", "failover"]
 
-SUITE = "quorate-bench suite --out suite --rounds 3"
 AERON = "aeron-cluster --kills 0 --warm-up 8 --trial-seconds 0.2"
-GUIDED = "--guided guided/quorate"
-# The shell commands of each set.
+# The shell command of each set.
 SETS = {
-    "suite": [f"{SUITE} --parts memory,stages,exchange,failover --seconds 4", f"{SUITE} --parts disk --seconds 7 --resume"],
-    "tails": ["tails.py quorate quorate-bench"],
-    "sessions": [
+    "suite": "quorate-bench suite --out suite --rounds 3 --seconds 5",
+    "sessions": (
         "quorate-bench capacity --dir /dev/shm --rounds 3 --no-floor --payloads 288 --credential"
         " --gateway --sessions 1000 --active 1000 --in-flight 1"
-    ],
-    "payments": [
+    ),
+    "payments": (
         "quorate-bench service --dir /dev/shm --rounds 3 --seconds 2 --durability memory --program $(which payments)"
         " --subscribe paid --setup <(workload accounts) --input <(workload transfers)"
-    ],
-    "overload": ["quorate-bench overload --dir /dev/shm --command-us 500 --seconds 9 --timeout 4"],
-    "state": ["scale.py payments --accounts 1000000,3000000"],
-    "steady": [f"{AERON} --rounds 3 --configuration draining {GUIDED} --loads steady,single --seconds 3.5"],
-    "disk-latency": [f"{AERON} --rounds 5 --configuration archive-thread {GUIDED} --leader-disk --loads single --seconds 1"],
-    "loopback": [
-        f"{AERON} --rounds 4 --configuration draining --loads single,curve,sizes,packed --rates 10000 --sizes 32,1024,4096"
-    ],
-    "disk": [f"{AERON} --rounds 4 --configuration archive-thread --leader-disk --loads sizes --sizes 288 --seconds 1"],
-    "ethernet": [f"{AERON} --rounds 4 --configuration draining --namespaces --loads sizes --sizes 288,1024"],
-    "gro": [f"{AERON} --rounds 4 --configuration draining --gro --loads sizes --sizes 288"],
-    "loss": [f"{AERON} --rounds 4 --configuration repair --loss 1 --loads curve --rates 10000 --seconds 1.5"],
-    "lone-loss": [f"{AERON} --rounds 4 --configuration heartbeats --loss 1 --loads single --seconds 2.5"],
+    ),
+    "overload": "quorate-bench overload --dir /dev/shm --command-us 500 --seconds 9 --timeout 4",
+    "state": "scale.py payments --accounts 1000000,3000000",
+    "synced": f"{AERON} --rounds 5 --configuration archive-thread --sync --loads steady,single --seconds 3",
+    "memory": f"{AERON} --rounds 4 --configuration draining --loads steady,single --seconds 3",
+    "loopback": (
+        f"{AERON} --rounds 4 --configuration draining --loads curve,sizes,packed --rates 10000 --sizes 32,1024,4096"
+    ),
+    "ethernet": f"{AERON} --rounds 4 --configuration draining --namespaces --loads sizes --sizes 288,1024",
+    "gro": f"{AERON} --rounds 4 --configuration draining --gro --loads sizes --sizes 288",
+    "loss": f"{AERON} --rounds 4 --configuration repair --loss 1 --loads curve --rates 10000 --seconds 1.5",
+    "lone-loss": f"{AERON} --rounds 4 --configuration heartbeats --loss 1 --loads single --seconds 2.5",
 }
 
 # The rows of the comparison with Aeron: the conditions, the set, and the figure's key.
-BUILDS = [
-    ("288 bytes at the full rate, plain", "steady", "steady_per_second"),
-    ("288 bytes at the full rate, guided", "steady", "guided_steady_per_second"),
-    ("p50, one at a time, plain", "steady", "p50_us"),
-    ("p50, one at a time, guided", "steady", "guided_p50_us"),
+HEADLINE = [
+    ("On disk, p50 of one at a time", "synced", "p50_us"),
+    ("On disk, p99 of one at a time", "synced", "p99_us"),
+    ("On disk, the full rate", "synced", "steady_per_second"),
+    ("In memory, p50 of one at a time", "memory", "p50_us"),
+    ("In memory, p99 of one at a time", "memory", "p99_us"),
+    ("In memory, the full rate", "memory", "steady_per_second"),
 ]
 RATES = [
-    ("288 bytes, with only the leaders on disk", "disk", "per_second_of_288"),
     ("288 bytes, in Ethernet's packets with receive offload", "gro", "per_second_of_288"),
     ("288 bytes, in Ethernet's packets without it", "ethernet", "per_second_of_288"),
     ("1 KiB, in Ethernet's packets without it", "ethernet", "per_second_of_1024"),
@@ -89,8 +85,6 @@ RATES = [
     ("4 KiB", "loopback", "per_second_of_4096"),
 ]
 LATENCIES = [
-    ("p50, one at a time", "loopback", "p50_us"),
-    ("p99, one at a time", "loopback", "p99_us"),
     ("p50 at 10,000 a second", "loopback", "p50_us_at_10000"),
     ("p99 at 10,000 a second", "loopback", "p99_us_at_10000"),
     ("p50, one at a time, with 1 % loss", "lone-loss", "p50_us"),
@@ -119,24 +113,16 @@ STATE = [
 ]
 
 
-def gather_programs(plain: Path, scratch: Path) -> None:
-    """Puts the programs that the packages have into one directory, because `quorate-bench` runs the `quorate` beside it."""
-    shipped = scratch / "guided"
-    shipped.mkdir(parents=True)
-    for program in [plain.parent / "guided/quorate", plain / "quorate-bench", plain / "quorate-log"]:
-        shutil.copy(program, shipped)
-    (shipped / "examples").symlink_to(plain / "examples")
+def is_excused(doubts: int, stolen_percent: float | None) -> bool:
+    """Whether the work of the disk is the only reason against a run on disk."""
+    return doubts == 1 and STOLEN_PERCENT_MAX < (stolen_percent or 0) <= DISK_STOLEN_PERCENT_MAX
 
 
 def measure(name: str, programs: Path) -> None:
     """Runs a set and saves it, even if it is invalid."""
-    checksum = hashlib.sha256((programs.parent / "guided/quorate").read_bytes()).hexdigest()
+    checksum = hashlib.sha256((programs / "quorate").read_bytes()).hexdigest()
     scratch = ROOT / "target/figures" / checksum[:8]
-    if not scratch.exists():
-        gather_programs(programs, scratch)
-    # Only the comparisons of the two builds run the plain one.
-    if GUIDED not in SETS[name][0]:
-        programs = scratch / "guided"
+    scratch.mkdir(parents=True, exist_ok=True)
     path = [programs, programs / "examples", ROOT / "tools/peers/target/debug", ROOT / "tools/bench", os.environ["PATH"]]
     environment = os.environ | {"PATH": ":".join(map(str, path))}
 
@@ -152,56 +138,54 @@ def measure(name: str, programs: Path) -> None:
             sys.exit("\n".join([f"the set {name} failed:", *lines[-5:]]))
         return lines
 
-    command = SETS[name][0]
+    command = SETS[name]
     result = RUNS / f"{name}.json"
     saved: Json
     if name == "suite":
         file = scratch / "suite/suite.json"
-        for part in SETS[name]:
-            run(part.removesuffix(" --resume"), *(["--resume"] if file.exists() else []))
+        run(command, *(["--resume"] if file.exists() else []))
         saved = json.loads(file.read_text())
+        for step in map(saved["runs"].get, DISK_STEPS):
+            if is_excused(len(step["why"]), step["result"]["environment"]["stolen_percent"]):
+                step["why"] = []
+        file.write_text(json.dumps(saved))
     elif name == "state":
         rows = (re.split(r" {2,}", line) for line in run(command))
         saved = {title[0].upper() + title[1:]: cells for title, *cells in rows if cells}
     elif command.startswith("aeron-cluster"):
         report = json.loads(run(command, "--json", "--bench", str(programs))[-1])
-        saved = {"attempts": [kept_rounds(report, keeps_stolen=name == "disk-latency")]}
+        saved = {"attempts": [kept_rounds(report)]}
         earlier = json.loads(result.read_text()) if result.exists() else {}
         # A repetition adds rounds, so that it cannot replace an unwelcome one.
         if earlier.get("quorate_sha256") == checksum:
             saved["attempts"][:0] = earlier["attempts"]
     else:
         saved = json.loads(run(command, "--json")[-1])
-    text = json.dumps({"commands": SETS[name], "quorate_sha256": checksum} | saved, indent=1)
+    text = json.dumps({"command": command, "quorate_sha256": checksum} | saved, indent=1)
     RUNS.mkdir(exist_ok=True)
     result.write_text(text.replace(f"{programs}/", "") + "\n")
 
 
-def kept_rounds(report: Json, keeps_stolen: bool) -> Json:
-    """Reduces the report of aeron-cluster to each figure's valid rounds, and the reasons against the others.
-
-    With `keeps_stolen`, a round also counts if the hypervisor's share of the time is the only reason against it.
-    """
+def kept_rounds(report: Json) -> Json:
+    """Reduces the report of aeron-cluster to each figure's valid rounds, and the reasons against the others."""
 
     def counts(conditions: Json) -> bool:
-        is_excused = keeps_stolen and (conditions["stolen_percent"] or 0) > STOLEN_PERCENT_MAX
-        return bool(conditions["doubts"] == int(is_excused))
+        is_on_disk = report["settings"]["durability"] != "memory/memory"
+        return not conditions["doubts"] or (is_on_disk and is_excused(conditions["doubts"], conditions["stolen_percent"]))
 
     saved = {"settings": report["settings"], "lost_percent": report["lost_percent"], "left_out": report["why"]}
     for key, figure in report.items():
         if isinstance(figure, dict) and "ratio" in figure:
-            kept = [it for it in zip(figure["rounds"], figure["conditions"], strict=True) if all(it[0]) and counts(it[1])]
-            saved[key] = {"client": figure["client"], "rounds": [it[0] for it in kept]}
-            if keeps_stolen:
-                saved[key]["conditions"] = [it[1] for it in kept]
+            rounds = zip(figure["rounds"], figure["conditions"], strict=True)
+            kept = [pair for pair, conditions in rounds if all(pair) and counts(conditions)]
+            saved[key] = {"client": figure["client"], "rounds": kept}
     return saved
 
 
 def read_runs() -> dict[str, Json]:
     runs = {name: json.loads((RUNS / f"{name}.json").read_text()) for name in SETS}
     for name, run in runs.items():
-        # The suite's own table withholds the figures of an invalid run, but these two are also read here.
-        parts = [run["runs"]["stages"], run["runs"]["disk-rate"]] if name == "suite" else [run]
+        parts = run["runs"].values() if name == "suite" else [run]
         why = [reason for part in parts for reason in part.get("why", [])]
         if run["quorate_sha256"] != runs["suite"]["quorate_sha256"]:
             why.append("it is from another build than the set suite")
@@ -233,27 +217,12 @@ def comparison(runs: dict[str, Json], rows: list[tuple[str, str, str]]) -> str:
         if len(rounds) < VALID_ROUNDS_MIN:
             sys.exit(f"measure the set {name} again: {key} has {len(rounds)} valid rounds, and needs {VALID_ROUNDS_MIN}")
         unit = "/s" if "per_second" in key else " µs"
-        medians = [rounded(median(values)) + unit for values in zip(*rounds, strict=True)]
+        aeron = rounded(median(other for _, other in rounds)) + unit
         ratios = [own / other for own, other in rounds]
         digits = 3 if min(ratios) < 0.01 else 2
-        return [title, *medians, with_range(ratios, digits), f"{len(rounds)} of {tried}"]
+        return [title, aeron, with_range(ratios, digits), f"{len(rounds)} of {tried}"]
 
-    return table(["Commands", "Quorate", "Aeron", "Ratio, and its range", "Valid rounds"], (cells(*row) for row in rows))
-
-
-def disk_latency(run: Json) -> str:
-    def cells(title: str, key: str) -> list[str]:
-        rounds = [it for one in run["attempts"] for it in zip(one[key]["rounds"], one[key]["conditions"], strict=True)]
-        if len(rounds) < VALID_ROUNDS_MIN:
-            sys.exit(f"measure the set disk-latency again: {key} has {len(rounds)} rounds, and needs {VALID_ROUNDS_MIN}")
-        of_bare = [own * conditions["bare_disk_per_second"] / 1e6 for (own, _), conditions in rounds]
-        of_aeron = [own / other for (own, other), _ in rounds]
-        stolen = [conditions["stolen_percent"] for _, conditions in rounds]
-        p50 = rounded(median(own for (own, _), _ in rounds))
-        return [title, f"{p50} µs", with_range(of_bare, 2), with_range(of_aeron, 2), with_range(stolen, 1)]
-
-    head = ["Build", "p50", "Ratio to a bare sync", "Ratio to Aeron", "Stolen CPU time, %"]
-    return table(head, [cells("Plain", "p50_us"), cells("Guided", "guided_p50_us")])
+    return table(["Commands", "Aeron", "Quorate, of Aeron", "Valid rounds"], (cells(*row) for row in rows))
 
 
 def suite_table(programs: Path, *options: str) -> str:
@@ -267,24 +236,15 @@ def suite_table(programs: Path, *options: str) -> str:
 def tables(programs: Path) -> dict[str, str]:
     runs = read_runs()
     stages = runs["suite"]["runs"]["stages"]["result"]["stages_us"]["commit"]
-    rate = rounded(runs["suite"]["runs"]["disk-rate"]["result"]["cases"][0]["per_second"])
-    on_disk = f"With `disk/memory` a commit also waits for the leader's `fdatasync`, and the command rate is then {rate}.\n"
     loads = {"1,000 sessions": runs["sessions"]["cases"][0], "`payments`": runs["payments"]["loads"][0]["service"]}
     overload = [runs["overload"]["without_deadline"], runs["overload"]["with_deadline"]]
-    commands = "".join(f"{command}\n" for run in runs.values() for command in run["commands"])
+    commands = "".join(f"{run['command']}\n" for run in runs.values())
     return {
-        "suite": suite_table(programs, "--parts", "memory,exchange,failover") + on_disk,
-        "whole-suite": suite_table(programs, "--parts", "memory,stages,exchange,failover") + on_disk,
+        "suite": suite_table(programs, "--parts", "memory,disk,exchange,failover"),
+        "whole-suite": suite_table(programs),
         "stages": table(
             ["Stage", *(f"`{stage}`" for stage in STAGES)],
             [["p50, µs", *(rounded(stages[stage]["p50"]) for stage in STAGES)]],
-        ),
-        "tails": table(
-            ["Commands per second", "When", "p50, µs", "p99, µs", "p99.9, µs"],
-            (
-                [f"{row['rate']:,}", row["when"], *(rounded(row["us"][key]) for key in ["p50", "p99", "p99_9"])]
-                for row in runs["tails"]["rows"]
-            ),
         ),
         "loads": table(
             ["Load", "Commands per second", "p50, µs", "p99, µs"],
@@ -295,8 +255,7 @@ def tables(programs: Path) -> dict[str, str]:
             ([title, *(rounded(series[key]) for series in overload)] for key, title in OVERLOAD.items()),
         ),
         "state": table(["Entries", *runs["state"]["Accounts"]], ([title, *runs["state"][title]] for title in STATE)),
-        "builds": comparison(runs, BUILDS),
-        "disk-latency": disk_latency(runs["disk-latency"]),
+        "aeron": comparison(runs, HEADLINE),
         "aeron-rates": comparison(runs, RATES),
         "aeron-latency": comparison(runs, LATENCIES),
         "commands": f"```text\n{commands}```\n",
@@ -329,8 +288,6 @@ def main() -> None:
     if not (programs / "quorate-bench").is_file():
         parser.error(f"{programs} has no quorate-bench; run `cargo build --release`, or pass --programs")
     if args.action == "measure":
-        if not (programs.parent / "guided/quorate").is_file():
-            parser.error(f"{programs.parent} has no guided/quorate; run `tools/package/guide`")
         for name in args.only:
             measure(name, programs)
     elif args.action == "write":
