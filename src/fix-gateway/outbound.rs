@@ -11,6 +11,7 @@ use super::socket::Socket;
 use super::turn::{Next, Turn};
 use super::{Result, TICK_NS, wall_time};
 use quorate_admin::telemetry::event_sink::EventCode;
+use quorate_base::frame::output::StreamName;
 use quorate_base::types::{Generation, Nanos, NodeId, Sequence, SessionId, Timestamp};
 use quorate_machine::fix::record::{Instruction, Stored};
 use quorate_machine::fix::resend::Resend;
@@ -300,7 +301,8 @@ impl Outbound {
 }
 
 fn tap(link: &Link, start: Start, node: Option<NodeId>, token: Token, turn: &Turn<'_>) -> Tap {
-    let mut tap = Tap::new(turn.hub, &link.credential, start, link.timeout(), token);
+    let stream = StreamName::private(link.credential.name());
+    let mut tap = Tap::new(turn.hub, Some(&link.credential), stream, start, link.timeout(), token);
     let detour = || link.shared.detour.node(Instant::now());
     if let Some(node) = node.or_else(detour).or(link.roster.config.node) {
         tap.follower.prefer(node);

@@ -120,7 +120,7 @@ impl<M: Message> Messenger<M> {
             RecvTimeoutError::Timeout => MessageError::Timeout,
             RecvTimeoutError::Disconnected => MessageError::Stopped,
         })?;
-        Ok((from, M::decode_limited(&bytes).ok_or(MessageError::Decode(from))?))
+        Ok((from, M::decode_request(&bytes, u32::MAX, true).ok_or(MessageError::Decode(from))?))
     }
 
     fn queue(&self, to: Option<NodeId>, message: &M) -> Result<(), MessageError> {

@@ -11,5 +11,6 @@ pub mod environment;
 pub mod idle;
 pub mod line_writer;
 pub mod names;
+pub mod openapi;
 pub mod security;
 pub mod subscription;

@@ -36,7 +36,7 @@ PAGES = {
 }
 VALID_ROUNDS_MIN = 3
 PATIENCE_S = 900
-# The work of a virtual disk counts as stolen CPU time. A run on disk may therefore exceed the limit of quorate-bench, up to this.
+# The work of a virtual disk counts as stolen CPU time. A run on disk may therefore exceed the usual limit.
 STOLEN_PERCENT_MAX = 5
 DISK_STOLEN_PERCENT_MAX = 15
 DISK_STEPS = ["disk-latency", "disk-exchange", "disk-rate", "failover"]

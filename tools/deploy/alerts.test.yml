@@ -671,7 +671,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate-fix, instance: a}
             exp_annotations:
-              summary: "The FIX gateway a does not answer scrapes."
+              summary: "The gateway a does not answer scrapes."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quorategatewaydown"
   - name: GatewayReloadFailed
     interval: 10s
@@ -1039,3 +1039,18 @@ tests:
             exp_annotations:
               summary: "Calls wait for an operator on a. Run quorate calls list."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecallsheld"
+  - name: HttpGatewayFailing, but not for probes or for the service's rejections
+    interval: 10s
+    input_series:
+      - {series: 'quorate_http_responses_total{job="web",instance="a",route="/commands",status="422"}', values: 0+100x120}
+      - {series: 'quorate_http_responses_total{job="web",instance="a",route="/readyz",status="503"}', values: 0+100x120}
+      - {series: 'quorate_http_responses_total{job="web",instance="a",route="/commands",status="429"}', values: 0x30 0+50x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateHttpGatewayFailing}
+      - eval_time: 12m
+        alertname: QuorateHttpGatewayFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: web, instance: a}
+            exp_annotations:
+              summary: "The HTTP gateway a fails more than a tenth of its commands and queries."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratehttpgatewayfailing"

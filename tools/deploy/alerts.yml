@@ -6,10 +6,11 @@
 groups:
   - name: quorate
     rules:
-      # Jobs that scrape FIX gateways and no nodes. The rule reads its own result, so it lasts while the gateways are down.
+      # Jobs that scrape FIX or HTTP gateways and no nodes. The rule reads its own result, so it lasts while the gateways are down.
       - record: quorate:gateway_job
         expr: >
-          (group by (job) (quorate_fix_refused_total) or group by (job) (last_over_time(quorate:gateway_job[1d])))
+          (group by (job) (quorate_fix_refused_total) or group by (job) (quorate_http_connections)
+          or group by (job) (last_over_time(quorate:gateway_job[1d])))
           unless group by (job) (last_over_time(quorate_has_quorum[1d]))
       # 1 from when a site is active until it is a ready standby. A switch ends that at once, and a take-over only with the fail-back.
       - record: quorate:site_was_active
@@ -371,7 +372,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "The FIX gateway {{ $labels.instance }} does not answer scrapes."
+          summary: "The gateway {{ $labels.instance }} does not answer scrapes."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorategatewaydown"
       - alert: QuorateGatewayReloadFailed
         expr: quorate_fix_reload_failed == 1
@@ -491,3 +492,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot publish over MoldUDP64. See event Q-1331."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratemoldfailing"
+      - alert: QuorateHttpGatewayFailing
+        expr: >
+          sum without (route, status) (rate(quorate_http_responses_total{route=~".*/(commands|queries).*", status=~"429|5.."}[2m]))
+          > 0.1 * sum without (route, status) (rate(quorate_http_responses_total{route=~".*/(commands|queries).*"}[2m]))
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The HTTP gateway {{ $labels.instance }} fails more than a tenth of its commands and queries."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratehttpgatewayfailing"

@@ -47,7 +47,9 @@ impl JsonInput {
         // Bounded, because a type may contain only itself.
         let inner = std::iter::successors(Some(shape), |shape| match shape {
             Shape::Type(key) if !schema.changed.contains_key(key) => schema.types.get(key),
-            Shape::Option(inner) | Shape::Since(_, inner) => Some(&**inner),
+            Shape::Option(inner) | Shape::Since(_, inner) | Shape::Added(_, inner) => {
+                Some(&**inner)
+            }
             _ => None,
         });
         let as_array = match inner.take(128).last()? {

@@ -105,6 +105,14 @@ pub const SESSIONS_MAX: usize = 16_384;
 pub const SESSION_NAMES_MAX: usize = 262_144;
 /// The highest value of the limit `names_max`.
 pub const NAME_ROOM_MAX: usize = 1 << 24;
+/// Idempotency keys that the cluster keeps, until the limit `idempotency_keys_max` is raised.
+pub const KEYS_DEFAULT: usize = 1 << 22;
+/// The highest value of the limit `idempotency_keys_max`.
+pub const KEY_ROOM_MAX: usize = 1 << 28;
+/// How long the cluster keeps an idempotency key by default, in seconds.
+pub const KEY_LIFETIME_DEFAULT_S: u64 = 86_400;
+/// The client name of the HTTP gateway. Its sessions leave an eighth of `sessions_max` to other clients.
+pub const HTTP_GATEWAY_NAME: &str = "quorate-http";
 /// The largest `group.session_in_flight_max`, and the default depth of a client's pipeline.
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// The deepest pipeline of a client, in commands. A group grants it from feature level 4, unless

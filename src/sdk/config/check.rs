@@ -407,6 +407,7 @@ impl Reader<'_> {
                 .path("node.admin_socket")
                 .unwrap_or_else(|| data_dir.join("admin.sock")),
             pack_runs: self.flag("node.pack_runs"),
+            key_lifetime_ns: self.number("timing.idempotency_key_s") * Nanos::SECOND,
             skip_panics: self.flag("node.skip_panics"),
             bootstrap: self.flag("node.bootstrap"),
             auto_finalize: self.flag("node.auto_finalize"),

@@ -6,11 +6,12 @@ use super::service::SERVICE_NAME_BYTES_MAX;
 use quorate_base::limits::{
     CATCH_UP_BYTES_PER_SECOND_DEFAULT, COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT,
     DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DISK_FULL_BYTES_DEFAULT, DISK_LOW_BYTES_DEFAULT,
-    EVENT_ROOM_MAX, EVENTS_DEFAULT, MEMBER_NAME_BYTES_MAX, NAME_ROOM_MAX, NODES_MAX,
-    RAISED_TIMERS_MAX, REPLY_BYTES_MAX, REPLY_SPACE_BYTES_DEFAULT, REPLY_SPACE_BYTES_MAX,
-    RETENTION_BYTES_DEFAULT, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
-    SESSION_IN_FLIGHT_MAX, SESSION_NAMES_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT,
-    SESSIONS_MAX, SOCKET_BUFFER_BYTES_DEFAULT, TIMER_ROOM_MAX, WINDOW_BYTES_DEFAULT,
+    EVENT_ROOM_MAX, EVENTS_DEFAULT, KEY_LIFETIME_DEFAULT_S, KEY_ROOM_MAX, KEYS_DEFAULT,
+    MEMBER_NAME_BYTES_MAX, NAME_ROOM_MAX, NODES_MAX, RAISED_TIMERS_MAX, REPLY_BYTES_MAX,
+    REPLY_SPACE_BYTES_DEFAULT, REPLY_SPACE_BYTES_MAX, RETENTION_BYTES_DEFAULT,
+    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SESSION_IN_FLIGHT_MAX,
+    SESSION_NAMES_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT, SESSIONS_MAX,
+    SOCKET_BUFFER_BYTES_DEFAULT, TIMER_ROOM_MAX, WINDOW_BYTES_DEFAULT,
 };
 use quorate_machine::service::ServiceKind;
 use strsim::osa_distance;
@@ -325,6 +326,12 @@ pub const KEYS: &[Key] = &[
         "Unfinished service events for which this node reserves memory.",
     ),
     key(
+        "capacity.idempotency_keys_max",
+        number(KEYS_DEFAULT as u64, KEY_ROOM_MAX as u64, "keys"),
+        Default::Absent("4194304"),
+        "Idempotency keys for which this node reserves memory.",
+    ),
+    key(
         "node.id",
         number(0, NODES_MAX as u64 - 1, ""),
         Default::Required,
@@ -557,6 +564,12 @@ pub const KEYS: &[Key] = &[
         number(100, 86_400_000, "ms"),
         Default::Number(600_000),
         "Longest session timeout that a client may request.",
+    ),
+    key(
+        "timing.idempotency_key_s",
+        number(1, 366 * 86_400, "s"),
+        Default::Number(KEY_LIFETIME_DEFAULT_S),
+        "How long the cluster keeps an idempotency key, and the unused name of an HTTP session. The leader's value applies, so give all nodes the same.",
     ),
     key(
         "sync.group_delay_us",

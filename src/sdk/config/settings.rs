@@ -153,6 +153,9 @@ pub struct NodeSettings {
     pub stages_every: u64,
     /// Whether this node, as leader, may log several commands in one frame.
     pub pack_runs: bool,
+    /// How long idempotency keys last while this node leads, in nanoseconds.
+    #[doc(hidden)]
+    pub key_lifetime_ns: u64,
     /// Whether the cluster may skip a command on which the service panics.
     pub skip_panics: bool,
     /// Whether this node, as leader, finalizes an upgrade as soon as it can.

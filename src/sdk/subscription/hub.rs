@@ -15,6 +15,7 @@ use super::trunk::{News, Trunk};
 use crate::client::background::nanoseconds;
 use crate::client::dialer::{Dialed, Dialer, overtaken};
 use crate::client::file::ClientConfig;
+use crate::client::output_port::login;
 use crate::environment::socket::{self, Socket};
 use crate::names::{KnownMembers, MemberAddresses};
 use crate::security::certificates::Trust;
@@ -200,7 +201,8 @@ enum Path {
 /// One subscription of a [`Hub`]. Call [`Tap::advance`] or [`Tap::keep_alive`] several times a second.
 pub struct Tap {
     pub follower: Follower,
-    login: [String; 2],
+    /// The user and the password. Without them, the hub's own key logs in.
+    login: Option<(Vec<u8>, Vec<u8>)>,
     token: Token,
     path: Path,
     is_readable: bool,
@@ -208,19 +210,20 @@ pub struct Tap {
 }
 
 impl Tap {
-    /// Follows the private stream of `credential`. Its events have `token`.
+    /// Follows `stream`, anonymously if there is no `credential`. Its events have `token`.
     #[must_use]
     pub fn new(
         hub: &Hub,
-        credential: &Credential,
+        credential: Option<&Credential>,
+        stream: StreamName,
         start: Start,
         timeout: Duration,
         token: Token,
     ) -> Self {
-        let (stream, nodes) = (StreamName::private(credential.name()), ids(&hub.known.current()));
+        let nodes = ids(&hub.known.current());
         let mut follower = Follower::new(stream, start, &nodes, nanoseconds(timeout));
         follower.ask_for_members();
-        let login = [credential.soup_user(), credential.soup_password()].map(str::to_owned);
+        let login = credential.map(|it| (it.soup_user().into(), it.soup_password().into()));
         Self { follower, login, token, path: Path::None, is_readable: true, has_tried: false }
     }
 
@@ -252,7 +255,10 @@ impl Tap {
                 }
                 let is_retry = core::mem::replace(&mut self.has_tried, true);
                 self.follower.set_nodes(&hub.nodes(is_retry, now)?);
-                let [user, password] = self.login.each_ref().map(String::as_bytes);
+                let (user, password) = &match &self.login {
+                    Some(login) => login.clone(),
+                    None => login(&hub.config, self.follower.position().stream).map_err(invalid)?,
+                };
                 self.path =
                     self.follower.connect(user, password, now).map_or(Path::None, Path::Dialing);
             }

@@ -13,6 +13,7 @@ mod failures;
 mod hints;
 mod holes;
 mod interruptions;
+mod keys;
 mod lag;
 mod locations;
 mod long_faults;

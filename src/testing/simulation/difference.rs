@@ -96,6 +96,9 @@ fn decode(mut schema: Schema, mut shape: Shape, layout: u32, bytes: &[u8]) -> Re
 }
 
 fn remove_fields(shape: &mut Shape, layout: u32) {
+    if let Shape::Added(version, inner) = shape {
+        *shape = Shape::Since(*version, core::mem::take(inner));
+    }
     match shape {
         // Unlike `Unit`, this does not turn a variant into one without a value.
         Shape::Since(version, _) if *version > layout => {

@@ -809,6 +809,13 @@ enum quorate_status quorate_schema_decode_batch(const struct quorate_schema *sch
                                                 size_t capacity,
                                                 size_t *length);
 
+// As quorate_schema_decode_batch, but writes integers of 64 bits as strings, as the HTTP gateway does.
+enum quorate_status quorate_schema_decode_batch_quoted(const struct quorate_schema *schema,
+                                                       const struct quorate_message_batch *batch,
+                                                       void *buffer,
+                                                       size_t capacity,
+                                                       size_t *length);
+
 // Frees the schema.
 void quorate_schema_free(struct quorate_schema *schema);
 

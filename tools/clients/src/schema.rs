@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::mem::MaybeUninit;
 
 use quorate_base::text::escape;
-use quorate_machine::typed::schema::Shape;
+use quorate_machine::typed::{self, schema::Shape};
 use quorate_sdk::client::shared::Operation;
 
 use crate::boundary::{self, call, create, free, required, Bytes};
@@ -16,7 +16,7 @@ use crate::status::{Failure, Result, Status};
 
 /// The layout of a typed service's messages, for streams, logs and the polled client. Fetch it again
 /// after an upgrade of the service.
-pub struct Schema(quorate_machine::typed::Schema);
+pub struct Schema(typed::Schema);
 
 impl Schema {
     fn shape(&self, part: &[u8]) -> Result<&Shape> {
@@ -99,8 +99,7 @@ pub unsafe extern "C" fn quorate_schema_new(
     create(schema, "schema", || {
         // SAFETY: the header requires `length` readable bytes or NULL.
         let reply = unsafe { boundary::bytes(reply.data.cast(), reply.length) }?;
-        let parsed =
-            quorate_machine::typed::Schema::from_answer(reply).map_err(Failure::invalid)?;
+        let parsed = typed::Schema::from_answer(reply).map_err(Failure::invalid)?;
         let absent = || Failure::new(Status::QUORATE_UNTYPED, "the service has no schema");
         parsed.map(Schema).ok_or_else(absent)
     })
@@ -155,6 +154,29 @@ pub unsafe extern "C" fn quorate_schema_decode_batch(
     capacity: usize,
     length: Option<&mut MaybeUninit<usize>>,
 ) -> Status {
+    // SAFETY: the header requires valid pointers or NULL.
+    unsafe { decode_batch(schema, batch, (buffer, capacity, length), typed::Schema::decode) }
+}
+
+/// As quorate_schema_decode_batch, but writes integers of 64 bits as strings, as the HTTP gateway does.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_schema_decode_batch_quoted(
+    schema: Option<&Schema>,
+    batch: Option<&MessageBatch>,
+    buffer: *mut c_void,
+    capacity: usize,
+    length: Option<&mut MaybeUninit<usize>>,
+) -> Status {
+    // SAFETY: the header requires valid pointers or NULL.
+    unsafe { decode_batch(schema, batch, (buffer, capacity, length), typed::Schema::decode_quoted) }
+}
+
+unsafe fn decode_batch<V: std::fmt::Display, E>(
+    schema: Option<&Schema>,
+    batch: Option<&MessageBatch>,
+    (buffer, capacity, length): (*mut c_void, usize, Option<&mut MaybeUninit<usize>>),
+    decode: fn(&typed::Schema, &Shape, &[u8]) -> Result<V, E>,
+) -> Status {
     call(|| {
         let (length, schema) = (required(length, "length")?.write(0), required(schema, "schema")?);
         let (batch, mut lines) = (required(batch, "batch")?, String::new());
@@ -162,7 +184,7 @@ pub unsafe extern "C" fn quorate_schema_decode_batch(
         for part in unsafe { batch.parts() }? {
             let (stream, bytes) = part.ok_or_else(|| Failure::invalid("`batch` was changed"))?;
             let shape = schema.0.stream(stream);
-            if let Some(value) = shape.and_then(|shape| schema.0.decode(shape, bytes).ok()) {
+            if let Some(value) = shape.and_then(|shape| decode(&schema.0, shape, bytes).ok()) {
                 write!(lines, "{value}").map_err(Failure::invalid)?;
             }
             lines.push('\n');

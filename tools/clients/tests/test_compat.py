@@ -145,4 +145,4 @@ def test_exporter_reads_the_kafka_records_and_progress_of_release_0_1_8():
         source, exporter, position = progress["read_as"]
         assert progress["key"] == _records.PROGRESS_KEY
         stored = _records.decode_progress(progress["value"].encode())
-        assert stored == ((tuple(source), exporter, position, None), None)
+        assert stored == ((tuple(source), exporter, position, None), None, False)

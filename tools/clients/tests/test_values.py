@@ -79,6 +79,7 @@ def convert(value, shape, **schema):
         (ID, {"list": "u8"}, list(ID.bytes)),
         (TIME, "string", "2030-01-01T02:00:00.000001+02:00"),
         (TIME, {"since": [2, {"option": "u64"}]}, 1893456000000001000),
+        (TIME, {"added": [2, {"option": "u64"}]}, 1893456000000001000),
         ({Decimal("1.5"): [Side.BUY]}, {"map": ["string", {"list": SIDE}]}, {"1.5": ["Buy"]}),
     ],
 )

@@ -28,6 +28,9 @@ pub struct Args {
     /// Print a JSON Schema of the messages instead, for code generators
     #[arg(long)]
     json_schema: bool,
+    /// Print the OpenAPI document that the HTTP gateway has for this schema instead
+    #[arg(long, conflicts_with = "json_schema")]
+    openapi: bool,
 }
 
 /// `service` is the program's own service. Without one, the cluster is asked.
@@ -42,6 +45,8 @@ pub fn run(args: &Args, service: Option<Codec>) -> Outcome {
     let printed = printed.ok_or_else(|| Failure::refused(missing))?;
     let json = if args.json_schema {
         format!("{:#}", printed.to_json_schema())
+    } else if args.openapi {
+        format!("{:#}", quorate_sdk::openapi::document(&printed, false))
     } else {
         printed.to_json()
     };

@@ -11,6 +11,7 @@ use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::history::Plan;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Action, Change, ChangeRecord, SessionCredential};
+use quorate_base::frame::keyed::KeyItem;
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::names::NameChange;
@@ -240,6 +241,9 @@ fn command(payload: &[u8], mut decode: impl FnMut(&[u8]) -> Value) -> Option<Fie
 
 fn batch(payload: &[u8], mut decode: impl FnMut(&[u8]) -> Value) -> Option<Fields> {
     let (mut fields, commands) = prefix(payload)?;
+    if let Some((_, item)) = KeyItem::split(commands) {
+        fields.push(("idempotency_key", json!(hex::encode(item.key))));
+    }
     let commands: Vec<_> = batch_items(commands)
         .map(|item| item.map_or_else(|_| json!("malformed"), &mut decode))
         .collect();
@@ -331,6 +335,9 @@ fn known_setting(key: SettingKey, value: u64, payload: &[u8], who: &[u8]) -> Opt
                 ("last", json!(expiry.last.0)),
                 ("deadline", json!(time_text(expiry.deadline))),
             ]
+        }
+        SettingKey::ExpireKeys => {
+            vec![("key", json!("expire-keys")), ("lifetime_s", json!(value / 1_000_000_000))]
         }
         SettingKey::FixOperation => fix_session_change(&Operation::read(payload)?),
         SettingKey::ReleaseCalls | SettingKey::DropCalls | SettingKey::EndHold => {

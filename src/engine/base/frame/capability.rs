@@ -122,6 +122,8 @@ capabilities! {
     ShortEnvelope = 11;
     /// The kill switch tells an unknown order from a refused request, and counts the service's own status requests.
     ExactAnswers = 11;
+    /// The state keeps the results of commands that have an idempotency key.
+    IdempotencyKeys = 11;
 }
 
 impl Capability {

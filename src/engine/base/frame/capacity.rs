@@ -1,14 +1,14 @@
-//! The limits that a log entry can raise, and that entry. It needs feature level 5, or 6 for timers and 8 for names and events.
+//! The limits that a log entry can raise, and that entry. It needs feature level 5, or 6 for timers, 8 for names and events, and 11 for idempotency keys.
 //!
 //! A *limit* is replicated: it decides which commands and sessions are refused. A node's *room* is
 //! local: it is how much memory the node has allocated. A limit can rise as far as every member's room.
 
 use super::levels::Capability;
 use super::payload::GroupSetting;
-use super::setting_key::{FIRST_LIMIT, SettingKey};
+use super::setting_key::SettingKey;
 use crate::limits::{
-    COMMAND_BYTES_MAX, EVENT_ROOM_MAX, NAME_ROOM_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX,
-    SESSIONS_MAX, TIMER_ROOM_MAX,
+    COMMAND_BYTES_MAX, EVENT_ROOM_MAX, KEY_ROOM_MAX, NAME_ROOM_MAX, REPLY_SPACE_BYTES_MAX,
+    SESSION_IN_FLIGHT_MAX, SESSIONS_MAX, TIMER_ROOM_MAX,
 };
 
 /// The index of the service's first limit.
@@ -34,6 +34,7 @@ pub const LIMIT_NAMES: [&str; LimitId::COUNT] = [
     "timers_max",
     "names_max",
     "events_max",
+    "idempotency_keys_max",
 ];
 
 /// The name in `[capacity]` of a limit that may be shown under its [alias](LimitId::alias).
@@ -58,10 +59,11 @@ impl LimitId {
     pub const TIMERS: Self = Self(Self::COUNT_AT_LEVEL_5 as u8);
     pub const NAMES: Self = Self(Self::COUNT_AT_LEVEL_6 as u8);
     pub const EVENTS: Self = Self(Self::NAMES.0 + 1);
+    pub const KEYS: Self = Self(Self::EVENTS.0 + 1);
     /// The limits of feature level 5 come first: five of the engine, and those of the service.
     pub const COUNT_AT_LEVEL_5: usize = FIRST_OF_SERVICE + SERVICE_LIMITS_MAX;
     pub const COUNT_AT_LEVEL_6: usize = Self::COUNT_AT_LEVEL_5 + 1;
-    pub const COUNT: usize = Self::COUNT_AT_LEVEL_6 + 2;
+    pub const COUNT: usize = Self::COUNT_AT_LEVEL_6 + 3;
 
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT as u8).map(Self)
@@ -70,8 +72,15 @@ impl LimitId {
     /// The limit that an entry with this [`GroupSetting::key`] raises to its value.
     #[must_use]
     pub fn of_key(key: u32) -> Option<Self> {
-        let index = key.checked_sub(FIRST_LIMIT)?;
-        (index < Self::COUNT as u32).then_some(Self(index as u8))
+        Self::all().find(|id| id.key() == key)
+    }
+
+    /// The [`GroupSetting::key`] of the entry that raises it. Other records follow the first sixteen.
+    pub(super) const fn key(self) -> u32 {
+        match self {
+            Self::KEYS => 0x1B1,
+            _ => 0x170 + self.0 as u32,
+        }
     }
 
     /// The name of an engine's limit. The log has only the number of a service's limit.
@@ -110,6 +119,7 @@ impl LimitId {
         match self {
             Self::NAMES => Capability::OwnedNames.level(),
             Self::EVENTS => Capability::LargeEventQueue.level(),
+            Self::KEYS => Capability::IdempotencyKeys.level(),
             Self::TIMERS => Capability::RaisedTimerLimit.level(),
             _ => Capability::RaisedLimits.level(),
         }
@@ -126,6 +136,7 @@ impl LimitId {
             Self::TIMERS => TIMER_ROOM_MAX as u64,
             Self::NAMES => NAME_ROOM_MAX as u64,
             Self::EVENTS => EVENT_ROOM_MAX as u64,
+            Self::KEYS => KEY_ROOM_MAX as u64,
             _ => u64::MAX,
         }
     }

@@ -25,6 +25,8 @@ pub mod held_calls;
 pub mod history;
 pub mod holder;
 pub mod identities;
+#[doc(hidden)]
+pub mod keyed;
 mod kind;
 pub mod levels;
 pub mod lineage;

@@ -4,6 +4,7 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::keyed::KeyItem;
 use super::setting_key::SettingKey;
 use crate::limits::COMMAND_PREFIX_BYTES;
 
@@ -123,8 +124,14 @@ const _: () = assert!(size_of::<TimerFired>() == 16 && size_of::<EventCursor>() 
 const _: () = assert!(size_of::<GroupSetting>() == 16);
 
 /// Iterates over the commands in the body of a [`Kind::CommandBatch`](super::Kind::CommandBatch)
-/// entry. Yields an error at the first invalid length.
-pub fn batch_items(mut bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], MalformedBatch>> {
+/// entry. Yields an error at the first invalid length. An idempotency key is left out.
+pub fn batch_items(bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], MalformedBatch>> {
+    all_batch_items(KeyItem::split(bytes).map_or(bytes, |(commands, _)| commands))
+}
+
+/// As [`batch_items`], but takes a key for a command, as a cluster does below feature level 11.
+#[doc(hidden)]
+pub fn all_batch_items(mut bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], MalformedBatch>> {
     core::iter::from_fn(move || {
         if bytes.is_empty() {
             return None;

@@ -13,7 +13,7 @@ macro_rules! setting_keys {
         pub enum SettingKey {
             /// Changes a dynamic cluster setting. The keys count from 1.
             Control(GroupControl),
-            /// Raises a limit. The keys count from `0x170`.
+            /// Raises a limit.
             RaiseLimit(LimitId),
             $($(#[$comment])* $name,)*
         }
@@ -35,15 +35,13 @@ macro_rules! setting_keys {
             pub const fn number(self) -> u32 {
                 match self {
                     Self::Control(control) => control.key(),
-                    Self::RaiseLimit(limit) => FIRST_LIMIT + limit.index() as u32,
+                    Self::RaiseLimit(limit) => limit.key(),
                     $(Self::$name => $number,)*
                 }
             }
         }
     };
 }
-
-pub(super) const FIRST_LIMIT: u32 = 0x170;
 
 setting_keys! {
     /// The cluster stops after this entry.
@@ -92,6 +90,9 @@ setting_keys! {
     EndName = 0x1A1,
     /// Sets `expired_names`.
     ExpiredNames = 0x1A2,
+
+    /// Lets idempotency keys expire. The value is their lifetime, ns.
+    ExpireKeys = 0x1B0,
 }
 
 #[cfg(test)]

@@ -329,6 +329,14 @@ impl Rejection {
     /// its number, and does not stop a session with strict order. The payload, if any, is the deadline
     /// and the cluster's time, as two little-endian `u64`s in nanoseconds since 1970.
     pub const EXPIRED: Self = Self(0xFF23);
+    /// The client has used this idempotency key for another command. This one was not applied.
+    pub const KEY_REUSED: Self = Self(0xFF24);
+    /// The command has a new idempotency key, for which the cluster has no room. Send it again later.
+    pub const KEYS_FULL: Self = Self(0xFF25);
+    /// An earlier command with this idempotency key was applied, and its reply is no longer stored.
+    /// The payload is that command's sequence number, as a little-endian `u64`.
+    #[doc(hidden)]
+    pub const APPLIED_EARLIER: Self = Self(0xFF26);
 
     /// Explains the rejection to a user who may not know the service's codes. `payload` is the reply
     /// that came with it, or empty.
@@ -399,6 +407,14 @@ impl Rejection {
                  report, with `replay --query`",
             ),
             Self::EXPIRED => Some("the command expired and was not applied"),
+            Self::KEY_REUSED => Some("this idempotency key was used for another command"),
+            Self::KEYS_FULL => Some(
+                "the cluster has no room for another idempotency key of this identity; raise \
+                 idempotency_keys_max",
+            ),
+            Self::APPLIED_EARLIER => {
+                Some("the command was applied earlier, and its reply is no longer stored")
+            }
             Self::REPLY_SPACE => Some("the space for stored replies is full"),
             Self::TIMERS_FULL => Some("too many timers are pending"),
             Self::UNIT_TIMERS_FULL => Some("the transaction changes too many timers"),

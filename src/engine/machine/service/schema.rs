@@ -58,6 +58,12 @@ pub const LEVEL_9_QUERY: &[u8] =
 /// The answer if so.
 pub const LEVEL_9_ANSWER: &[u8] = b"quorate level 9\n";
 
+/// The query whether the cluster keeps idempotency keys. Earlier releases take it for an [`ADMISSION_QUERY`].
+pub const KEYS_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?\xFF\xFF\xFF\xFF\xFF\xFFkeys?";
+/// The answer if so.
+pub const KEYS_ANSWER: &[u8] = b"quorate keys 1\n";
+
 /// The schema of this build.
 pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     /// The form in which it is recorded.

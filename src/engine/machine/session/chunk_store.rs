@@ -37,6 +37,10 @@ impl ChunkStore {
     pub(super) fn capacity(&self) -> usize {
         self.links.capacity()
     }
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.memory.reserve_exact(count.saturating_sub(self.memory.len()));
+        self.links.reserve_exact(count.saturating_sub(self.links.len()));
+    }
     pub(super) fn clear(&mut self) {
         self.memory.clear();
         self.links.clear();

@@ -20,6 +20,7 @@
 mod checkpoints;
 mod chunk_store;
 mod digest;
+mod keys;
 mod locations;
 mod names;
 mod offenders;

@@ -8,6 +8,7 @@ mod expiries;
 mod fix_operations;
 mod history;
 mod image_version;
+mod keyed;
 mod limits;
 mod named;
 mod owned_names;
@@ -27,6 +28,7 @@ use self::limits::Limits;
 pub use self::panics::Panics;
 use self::timers::Waiting;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
+use super::keys::Keys;
 use super::locations::Locations;
 use super::names::Names;
 use super::offenders::Offenders;
@@ -44,8 +46,8 @@ use crate::service::schema::{
     BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
 };
 use crate::service::schema::{
-    LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY, LEVEL_8_ANSWER, LEVEL_8_QUERY,
-    LEVEL_9_ANSWER, LEVEL_9_QUERY, SERVICE_ANSWER, SERVICE_QUERY,
+    KEYS_ANSWER, KEYS_QUERY, LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY,
+    LEVEL_8_ANSWER, LEVEL_8_QUERY, LEVEL_9_ANSWER, LEVEL_9_QUERY, SERVICE_ANSWER, SERVICE_QUERY,
 };
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
@@ -200,6 +202,7 @@ pub struct TimerFailures {
 pub struct State<S> {
     sessions: Sessions,
     names: Names,
+    keys: Keys,
     service: S,
     /// Borrowed by the service for the time of a call, and by nobody else.
     effects: RefCell<Effects>,
@@ -255,6 +258,7 @@ impl<S: Service> State<S> {
         let mut state = Self {
             sessions: Sessions::new(limits.sessions),
             names: Names::new(),
+            keys: Keys::new(),
             schema: RecordedSchema::new(schema_of(&service)),
             limits: Limits::new(limits.sessions, &effects, &service),
             checks_types: can_check_types(&service),
@@ -293,6 +297,7 @@ impl<S: Service> State<S> {
         State {
             sessions: self.sessions,
             names: self.names,
+            keys: self.keys,
             service: convert(self.service),
             effects: self.effects,
             output: self.output,
@@ -558,6 +563,9 @@ impl<S: Service> State<S> {
                 .write(SERVICE_ANSWER)
                 .and_then(|()| reply.write(self.service().name().as_bytes()));
         }
+        if request == KEYS_QUERY {
+            return if self.has_keys() { reply.write(KEYS_ANSWER) } else { Ok(()) };
+        }
         for (query, answer) in [
             (LEVEL_6_QUERY, LEVEL_6_ANSWER),
             (LEVEL_7_QUERY, LEVEL_7_ANSWER),
@@ -707,6 +715,7 @@ impl<S: Service> State<S> {
             hash = hash.word(self.sessions.holders_hash());
         }
         hash = self.panics.offenders.add_to_hash(self.names.add_to_hash(hash));
+        hash = self.keys.add_to_hash(hash);
         if self.limits.hash != 0 {
             hash = hash.word(self.limits.hash);
         }
@@ -717,7 +726,7 @@ impl<S: Service> State<S> {
     /// founding level (from version 13) | sessions |
     /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
     /// waiting timer and names (from version 12) |
-    /// output and identities (from version 7) | history facts (from version 13) | offenders (from version 16) |
+    /// output and identities (from version 7) | history facts (from version 13) | offenders and idempotency keys (from version 16) |
     /// service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
@@ -776,6 +785,9 @@ impl<S: Service> State<S> {
         history::write(&self.history(), self.feature_level, writer)?;
         if Capability::AutomaticSkips.is_enabled_at(self.feature_level) {
             self.panics.offenders.snapshot(writer)?;
+        }
+        if self.has_keys() {
+            self.keys.snapshot(writer)?;
         }
         self.service.snapshot(writer)?;
         write_words(writer, &[self.state_hash()])
@@ -913,6 +925,10 @@ impl<S: Service> State<S> {
         } else {
             Offenders::default()
         });
+        self.keys.clear();
+        if self.has_keys() {
+            self.keys.restore(reader)?;
+        }
         self.update_type_rules();
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! The rules of the session table, by themselves and through [`State`].
 
+mod keys;
 mod limits;
 mod names;
 mod reply_ring;

@@ -2,8 +2,12 @@
 
 use std::io::{self, Write};
 
+use serde::de::IgnoredAny;
+
 use super::Message;
 use super::schema::{Form, Shape, Types, named_form};
+
+const RAW: &str = "quorate_machine::typed::message::Raw<";
 
 /// What precedes the new form: a run of `0xFF`, the letters `QV` and the version.
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +61,8 @@ pub(super) fn neither_form(new: String, version: u32, old: &str) -> String {
 /// The old form is encoded exactly as `Old` was, so existing logs, streams and clients keep working.
 /// A command or query in the new form is rejected with [`UNKNOWN_MESSAGE`](super::UNKNOWN_MESSAGE)
 /// before `VERSION` is in force.
+///
+/// In JSON, the new form is `{"@v2": …}` for version 2. To add a field, use [`Added`](super::Added) instead.
 ///
 /// The new form has a prefix of `PREFIX` bytes, which makes a reader of `Old` fail. An `Old` that
 /// starts with bytes, floats or a 128-bit integer may need more than the default. The service is then
@@ -120,10 +126,11 @@ impl<const VERSION: u32, Old: Message, New: Message, const PREFIX: u16> Message
             Some(bytes) => New::decode(bytes).map(Self::New),
         }
     }
-    fn decode_limited(bytes: &[u8]) -> Option<Self> {
+    #[inline]
+    fn decode_request(bytes: &[u8], version: u32, is_limited: bool) -> Option<Self> {
         match Self::NEW_FORM.strip(bytes) {
-            None => Old::decode_limited(bytes).map(Self::Old),
-            Some(bytes) => New::decode_limited(bytes).map(Self::New),
+            None => Old::decode_request(bytes, version, is_limited).map(Self::Old),
+            Some(bytes) => New::decode_request(bytes, version, is_limited).map(Self::New),
         }
     }
     /// `{"@v2": …}` names the form of version 2. Other text prefers the old form, which every service version reads.
@@ -141,7 +148,14 @@ impl<const VERSION: u32, Old: Message, New: Message, const PREFIX: u16> Message
     fn to_text(&self) -> Option<String> {
         match self {
             Self::Old(old) => old.to_text(),
-            Self::New(new) => new.to_text(),
+            Self::New(new) => {
+                let text = new.to_text()?;
+                // The digits of a `Raw` message are no JSON, or would pass for a number.
+                let is_raw = core::any::type_name::<New>().starts_with(RAW);
+                let is_json = !is_raw && serde_json::from_str::<IgnoredAny>(&text).is_ok();
+                let json = if is_json { text } else { serde_json::Value::from(text).to_string() };
+                Some(format!("{{\"@v{VERSION}\":{json}}}"))
+            }
         }
     }
     fn message_shape(types: &mut Types) -> Shape {

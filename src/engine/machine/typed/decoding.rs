@@ -11,7 +11,9 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
-/// The bytes that are not decoded yet.
+use super::added::ADDED;
+
+/// The bytes that are not decoded yet. It leaves the fields in a message's trailer empty.
 #[derive(Clone, Copy)]
 pub(super) struct Input<'de>(pub(super) &'de [u8]);
 
@@ -146,11 +148,11 @@ impl<'de> Deserializer<'de> for &mut Input<'de> {
     #[inline]
     fn deserialize_tuple_struct<V: Visitor<'de>>(
         self,
-        _: &str,
+        name: &str,
         length: usize,
         visitor: V,
     ) -> Result<V::Value> {
-        self.deserialize_tuple(length, visitor)
+        self.deserialize_tuple(if name == ADDED { 0 } else { length }, visitor)
     }
     #[inline]
     fn deserialize_struct<V: Visitor<'de>>(

@@ -64,8 +64,10 @@ pub trait Machine: Replicated + Sized {
         command: Self::Command,
     ) -> Result<Self::Reply, Self::Error>;
 
-    /// Answers a query.
-    fn query(&self, query: Self::Query) -> Self::Answer;
+    /// Answers a query. Implement either this method or [`Machine::query_with`].
+    fn query(&self, _query: Self::Query) -> Self::Answer {
+        panic!("the service {} implements neither `query` nor `query_with`", Self::NAME)
+    }
 
     /// Answers a query that depends on its caller or on the log, or that can fail. If you implement
     /// this method, the engine no longer calls [`Machine::query`].
@@ -322,11 +324,8 @@ impl<M: Machine> Service for M {
             return Err(UNKNOWN_MESSAGE);
         }
         // A short command cannot nest too deeply. Earlier releases have no limit, and must agree.
-        let command = if command.len() > NESTING_MAX && context.limits_nesting() {
-            M::Command::decode_limited(command)
-        } else {
-            M::Command::decode(command)
-        };
+        let is_limited = command.len() > NESTING_MAX && context.limits_nesting();
+        let command = M::Command::decode_request(command, context.version(), is_limited);
         // No combinators, each of which would copy a large command.
         let Some(command) = command else { return Err(UNKNOWN_MESSAGE) };
         if M::introduced_in(&command).max(command.first_service_version()) > context.version() {
@@ -356,7 +355,7 @@ impl<M: Machine> Service for M {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        let query = M::Query::decode_limited(request)
+        let query = M::Query::decode_request(request, context.version(), true)
             .filter(|query| query.first_service_version() <= context.version());
         match Machine::query_with(self, context, query.ok_or(UNKNOWN_MESSAGE)?) {
             Ok(answer) => encode_reply(answer, reply),
@@ -515,8 +514,11 @@ impl<M: Machine> TextForm for Text<M> {
     }
 
     fn describe(&self, kind: MessageKind, message: &[u8]) -> Option<String> {
+        if let Some(json) = Build::of::<M>().json_of(kind, message) {
+            return Some(json);
+        }
         match kind {
-            MessageKind::Command => M::Command::decode_limited(message)?.to_text(),
+            MessageKind::Command => M::Command::decode_request(message, u32::MAX, true)?.to_text(),
             MessageKind::Reply => M::Reply::decode(message)?.to_text(),
             MessageKind::Query => M::Query::decode(message)?.to_text(),
             MessageKind::Answer => M::Answer::decode(message)?.to_text(),

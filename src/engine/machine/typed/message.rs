@@ -6,8 +6,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use super::added::trailer::Unknown;
 use super::decoding::Input;
 use super::schema::{Shape, Types};
+use super::{added, nesting};
+use quorate_base::limits::NESTING_MAX;
 
 /// A value that a client and a [`Machine`](super::Machine) exchange.
 ///
@@ -21,10 +24,12 @@ pub trait Message: Sized + Send + 'static {
     fn encode(&self, writer: impl Write) -> io::Result<()>;
     /// Decodes exactly these bytes. Returns `None` if they are not a valid encoding.
     fn decode(bytes: &[u8]) -> Option<Self>;
-    /// As [`Message::decode`], but refuses a value that nests too deeply.
+    /// As [`Message::decode`], but refuses unknown fields and those that a version after `version` has added. With
+    /// `is_limited`, it also refuses a value that nests too deeply.
     #[doc(hidden)]
+    #[inline]
     #[must_use]
-    fn decode_limited(bytes: &[u8]) -> Option<Self> {
+    fn decode_request(bytes: &[u8], _version: u32, _is_limited: bool) -> Option<Self> {
         Self::decode(bytes)
     }
     /// Parses the text form, for `send` and `query`.
@@ -55,31 +60,41 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
     #[inline]
     fn encode(&self, writer: impl Write) -> io::Result<()> {
         // A bare kind, because this runs on the core thread and must not allocate.
-        postcard::to_io(self, writer).map(drop).map_err(|_| ErrorKind::InvalidData.into())
+        added::encode(self, writer).map_err(|_| ErrorKind::InvalidData.into())
     }
     #[inline]
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut input = Input(bytes);
-        match Self::deserialize(&mut input) {
-            Ok(value) if input.0.is_empty() => Some(value),
-            _ => None,
-        }
+        decode(bytes, Unknown::Skipped)
     }
-    #[inline(never)]
-    fn decode_limited(bytes: &[u8]) -> Option<Self> {
-        super::nesting::decode(bytes)
+    #[inline]
+    fn decode_request(bytes: &[u8], version: u32, is_limited: bool) -> Option<Self> {
+        if is_limited {
+            nesting::decode(bytes, NESTING_MAX, Unknown::Refused(version))
+        } else {
+            decode(bytes, Unknown::Refused(version))
+        }
     }
     fn from_text(text: &str) -> Result<Self, String> {
         super::schema::from_json(text)
     }
     fn to_text(&self) -> Option<String> {
-        serde_json::to_string(self).ok()
+        super::text::to_json(self)
     }
     fn message_shape(types: &mut Types) -> Shape {
         types.of::<Self>()
     }
     fn is_read_back(&self, is_doubtful: bool) -> bool {
         super::review::is_read_back(self, is_doubtful)
+    }
+}
+
+#[cfg_attr(not(debug_assertions), inline(always))]
+fn decode<T: DeserializeOwned>(bytes: &[u8], unknown: Unknown) -> Option<T> {
+    let mut input = Input(bytes);
+    match T::deserialize(&mut input) {
+        Ok(value) if input.0.is_empty() => Some(value),
+        Ok(_) => nesting::with_trailer(bytes, input.0, usize::MAX, unknown),
+        Err(_) => None,
     }
 }
 

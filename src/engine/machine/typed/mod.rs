@@ -36,8 +36,8 @@
 //!
 //! Messages and stored values are encoded with `serde` and
 //! [postcard](https://docs.rs/postcard), which identifies fields and variants by position. To stay
-//! compatible with existing logs, add variants only at the end of an enum, and stored fields only as
-//! [`Since`]. To replace the type of a message, use [`Changed`]. The [`Schema`] in the log refuses
+//! compatible with existing logs, add variants only at the end of an enum, and fields only as
+//! [`Added`]. To replace the type of a message, use [`Changed`]. The [`Schema`] in the log refuses
 //! other changes.
 //! Values must serialize deterministically, so they may not contain a `HashMap` or `HashSet`.
 //! Wrap a fixed-layout message in [`Raw`] to use `zerocopy` instead.
@@ -46,6 +46,7 @@
 //!
 #![doc = include_str!("large-state.md")]
 
+mod added;
 mod cell;
 mod changed;
 mod chunks;
@@ -73,7 +74,9 @@ mod stream;
 mod table;
 #[cfg(test)]
 mod tests;
+mod text;
 
+pub use added::Added;
 pub use cell::Cell;
 pub use changed::Changed;
 pub use limit::Limit;
@@ -100,7 +103,8 @@ pub mod prelude {
 
     #[doc(no_inline)]
     pub use super::{
-        Cell, Changed, Cx, Machine, Map, OrderedMap, QueryCx, Queue, Raw, Since, TypedStream, Types,
+        Added, Cell, Changed, Cx, Machine, Map, OrderedMap, QueryCx, Queue, Raw, Since,
+        TypedStream, Types,
     };
     #[doc(no_inline)]
     pub use crate::service::CloseReason;

@@ -1,9 +1,10 @@
-//! Decodes a request with a limit on its nesting. A recursive type would otherwise let one request
+//! Decodes a message with the fields in its trailer, or with a limit on its nesting. A recursive type would otherwise let one request
 //! overflow the stack of every node.
 //!
 //! Only options, variants, lists and maps count as levels. Each takes at least one byte, and every
 //! recursion passes through one of them.
 
+use core::cell::Cell;
 use core::fmt;
 
 use serde::de::{
@@ -11,19 +12,68 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
-use quorate_base::limits::NESTING_MAX;
+use super::added::ADDED;
+use super::added::trailer::{Trailer, Unknown};
 
-/// Returns `None` if the bytes are not exactly one value, or nest too deeply.
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let mut decoder = postcard::Deserializer::from_bytes(bytes);
-    match T::deserialize(Limited(&mut decoder, NESTING_MAX)) {
-        Ok(value) if matches!(decoder.finalize(), Ok([])) => Some(value),
-        _ => None,
+/// Returns `None` if the bytes are not exactly one message, or nest deeper than `levels`.
+#[inline(never)]
+pub(super) fn decode<T: DeserializeOwned>(
+    bytes: &[u8],
+    levels: usize,
+    unknown: Unknown,
+) -> Option<T> {
+    match read(bytes, levels, Trailer::NONE)? {
+        (value, []) => Some(value),
+        (_, rest) => with_trailer(bytes, rest, levels, unknown),
     }
 }
 
-/// One of serde's decoding objects, and the levels that are left below it.
-struct Limited<T>(T, usize);
+/// Decodes a message again, after a first attempt has left `rest` over.
+#[cold]
+#[inline(never)]
+pub(super) fn with_trailer<T: DeserializeOwned>(
+    bytes: &[u8],
+    rest: &[u8],
+    levels: usize,
+    unknown: Unknown,
+) -> Option<T> {
+    Some(read(bytes, levels, Trailer::new(rest, unknown)?)?.0)
+}
+
+fn read<'de, T: DeserializeOwned>(
+    bytes: &'de [u8],
+    levels: usize,
+    trailer: Trailer<'de>,
+) -> Option<(T, &'de [u8])> {
+    let mut decoder = postcard::Deserializer::from_bytes(bytes);
+    let trailer = Cell::new(trailer);
+    let value = T::deserialize(Limited(&mut decoder, Scope { levels, trailer: &trailer })).ok()?;
+    Some((value, decoder.finalize().ok()?)).filter(|_| trailer.get().is_understood())
+}
+
+#[derive(Clone, Copy)]
+struct Scope<'a, 'de> {
+    /// The levels that are left.
+    levels: usize,
+    trailer: &'a Cell<Trailer<'de>>,
+}
+
+impl<'de> Scope<'_, 'de> {
+    /// Reads the next field that `version` has added, as a tuple with one element or none.
+    fn added<V: Visitor<'de>>(self, version: u32, visitor: V) -> Option<V::Value> {
+        let mut outer = self.trailer.get();
+        let (bytes, trailer) = outer.field(version)?.unwrap_or((&[], Trailer::NONE));
+        self.trailer.set(outer);
+        let mut decoder = postcard::Deserializer::from_bytes(bytes);
+        let trailer = Cell::new(trailer);
+        let inner = Limited(&mut decoder, Scope { levels: self.levels, trailer: &trailer });
+        let value = inner.deserialize_tuple(usize::from(!bytes.is_empty()), visitor).ok()?;
+        (matches!(decoder.finalize(), Ok([])) && trailer.get().is_understood()).then_some(value)
+    }
+}
+
+/// One of serde's decoding objects.
+struct Limited<'a, 'de, T>(T, Scope<'a, 'de>);
 
 /// Passes on methods that add this many levels.
 macro_rules! nest {
@@ -33,8 +83,8 @@ macro_rules! nest {
             $($argument: $type,)*
             visitor: V,
         ) -> Result<V::Value, Self::Error> {
-            let left = self.1.checked_sub($levels).ok_or_else(|| Error::custom("too deep"))?;
-            self.0.$method($($argument,)* Limited(visitor, left))
+            let levels = self.1.levels.checked_sub($levels).ok_or_else(|| Error::custom("too deep"))?;
+            self.0.$method($($argument,)* Limited(visitor, Scope { levels, ..self.1 }))
         }
     )*};
 }
@@ -52,7 +102,7 @@ macro_rules! forward {
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<'_, 'de, D> {
     type Error = D::Error;
 
     nest! { 1:
@@ -61,7 +111,6 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<D> {
     }
     nest! { 0:
         deserialize_newtype_struct(name: &'static str) deserialize_tuple(length: usize)
-        deserialize_tuple_struct(name: &'static str, length: usize)
         deserialize_struct(name: &'static str, fields: &'static [&'static str])
     }
     forward! {
@@ -73,12 +122,26 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Limited<D> {
         deserialize_unit_struct(name: &'static str)
     }
 
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, D::Error> {
+        if name == ADDED {
+            return self
+                .1
+                .added(length as u32, visitor)
+                .ok_or_else(|| Error::custom("bad trailer"));
+        }
+        self.0.deserialize_tuple_struct(name, length, Limited(visitor, self.1))
+    }
     fn is_human_readable(&self) -> bool {
         self.0.is_human_readable()
     }
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for Limited<V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for Limited<'_, 'de, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -104,7 +167,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Limited<V> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Limited<S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Limited<'_, 'de, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<S::Value, D::Error> {
@@ -112,7 +175,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Limited<S> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Limited<A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Limited<'_, 'de, A> {
     type Error = A::Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
@@ -126,7 +189,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Limited<A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Limited<A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for Limited<'_, 'de, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(
@@ -143,9 +206,9 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Limited<A> {
     }
 }
 
-impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Limited<A> {
+impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Limited<'a, 'de, A> {
     type Error = A::Error;
-    type Variant = Limited<A::Variant>;
+    type Variant = Limited<'a, 'de, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(
         self,
@@ -155,7 +218,7 @@ impl<'de, A: EnumAccess<'de>> EnumAccess<'de> for Limited<A> {
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Limited<A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Limited<'_, 'de, A> {
     type Error = A::Error;
 
     nest! { 0: tuple_variant(length: usize) struct_variant(fields: &'static [&'static str]) }
@@ -175,6 +238,11 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
+    use quorate_base::limits::NESTING_MAX;
+
+    fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+        super::decode(bytes, NESTING_MAX, Unknown::Skipped)
+    }
 
     #[derive(Serialize, Deserialize, PartialEq, Debug)]
     struct Wrapper(Box<Tree>);

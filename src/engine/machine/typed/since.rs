@@ -9,7 +9,7 @@ use core::cell::Cell;
 use core::fmt;
 use core::marker::PhantomData;
 
-use serde::de::{Error, SeqAccess, Visitor};
+use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::hasher::Hasher;
@@ -57,9 +57,9 @@ pub(super) fn in_layout<R>(layout: u32, work: impl FnOnce() -> R) -> (R, u32) {
 /// # }
 /// ```
 ///
-/// In a message it is encoded as an `Option`, so it cannot be added to an existing message.
+/// In a message it is encoded as an `Option`, so it cannot be added to an existing message. [`Added`](super::Added) can.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Since<const VERSION: u32, T>(Option<T>);
+pub struct Since<const VERSION: u32, T>(pub(super) Option<T>);
 
 impl<const VERSION: u32, T> Since<VERSION, T> {
     /// Holds `value` if `VERSION` or a later version is in force, and is empty otherwise.
@@ -101,6 +101,15 @@ impl<const VERSION: u32, T: Serialize> Serialize for Since<VERSION, T> {
 
 impl<'de, const VERSION: u32, T: Deserialize<'de>> Deserialize<'de> for Since<VERSION, T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::deserialize_as(SINCE, deserializer)
+    }
+}
+
+impl<'de, const VERSION: u32, T: Deserialize<'de>> Since<VERSION, T> {
+    pub(super) fn deserialize_as<D: Deserializer<'de>>(
+        name: &'static str,
+        deserializer: D,
+    ) -> Result<Self, D::Error> {
         const { assert!(VERSION > 0, "version 0 cannot add a field") };
         if deserializer.is_human_readable() {
             return Option::deserialize(deserializer).map(Self);
@@ -109,21 +118,21 @@ impl<'de, const VERSION: u32, T: Deserialize<'de>> Deserialize<'de> for Since<VE
             return Ok(Self(None));
         }
         // The encoding does not store a tuple's length, so that can carry the version to the schema.
-        deserializer.deserialize_tuple_struct(SINCE, VERSION as usize, First(PhantomData)).map(Self)
+        deserializer.deserialize_tuple_struct(name, VERSION as usize, First(PhantomData)).map(Self)
     }
 }
 
-/// Reads the first element of a tuple.
+/// Reads the first element of a tuple, if it has one.
 struct First<T>(PhantomData<T>);
 
 impl<'de, T: Deserialize<'de>> Visitor<'de> for First<T> {
-    type Value = T;
+    type Value = Option<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an optional field")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<T, A::Error> {
-        elements.next_element()?.ok_or_else(|| A::Error::invalid_length(0, &self))
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Option<T>, A::Error> {
+        elements.next_element().map(Option::flatten)
     }
 }

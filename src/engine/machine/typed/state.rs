@@ -111,7 +111,7 @@ pub trait Replicated: Send + 'static {
 /// Fields are identified by name in snapshots and in the state hash. A newer build may add or
 /// reorder fields. It may not rename one or change its type: add a field instead, and move the data
 /// in [`Machine::upgrade`](crate::typed::Machine::upgrade). A stored type gains a field with
-/// [`Since`](crate::typed::Since).
+/// [`Added`](crate::typed::Added).
 ///
 /// A plain value is not a collection, so put it into a [`Cell`](crate::typed::Cell):
 ///

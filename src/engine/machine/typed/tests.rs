@@ -1,3 +1,4 @@
+mod added;
 mod generated;
 mod large;
 mod node;

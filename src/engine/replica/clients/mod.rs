@@ -21,6 +21,7 @@ pub mod identities;
 mod invitations;
 mod kept;
 pub mod key_census;
+mod key_expiry;
 mod local_reads;
 pub mod names;
 mod order;
@@ -164,6 +165,7 @@ pub(super) struct Clients {
     expiry_at: Nanos,
     /// The channel that was last checked for replies to release.
     release_cursor: usize,
+    key_expiry: key_expiry::KeyExpiry,
     /// Below this position the log may hold commands that no channel accounts for: those of earlier
     /// terms and of closed channels.
     pub(super) untracked_end: Position,
@@ -272,6 +274,7 @@ impl Clients {
             reply_run: ReplyRun::new(),
             expiry_at: Nanos(0),
             release_cursor: 0,
+            key_expiry: key_expiry::KeyExpiry::default(),
             untracked_end: Position(0),
         }
     }
@@ -539,7 +542,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let sessions = self.state.sessions();
         let opening = self.clients.hellos.iter().filter(|hello| hello.opens).count();
-        if sessions.count() + opening >= sessions.limits().sessions_max
+        if sessions.count() + opening >= quotas::places_for(name, sessions.limits().sessions_max)
             || pending.is_named() && !self.state.has_room_for_name(pending.nonce, opening)
         {
             return self.refuse(now, from, body.nonce, RefuseReason::SessionsFull);
@@ -828,6 +831,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.state.sessions().is_short_of_reply_space() {
             self.release_replies(now);
         }
+        key_expiry::append_if_due(self, now);
     }
 
     /// Closes a channel, but not its session. The client answers the refusal with a hello.

@@ -8,11 +8,19 @@ use std::collections::VecDeque;
 
 use super::PendingHello;
 use super::identities::Caller;
+use quorate_base::limits::HTTP_GATEWAY_NAME;
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::quotas::SessionQuotas;
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
 use quorate_transport::stream::datagram::{REFUSE_ANONYMOUS_LIMIT, REFUSE_IDENTITY_LIMIT};
+
+/// How many sessions may be open once the client with this name has one. Anybody on the web can make an HTTP
+/// gateway open sessions, so it leaves some places to the other clients.
+pub(super) fn places_for(name: &[u8], sessions_max: usize) -> usize {
+    let is_http = name.ends_with(HTTP_GATEWAY_NAME.as_bytes());
+    sessions_max - if is_http { sessions_max / 8 } else { 0 }
+}
 
 /// The detail of the refusal, if `caller` may open no further session.
 pub(super) fn refusal<S: Service>(

@@ -47,10 +47,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.cluster.limits.usage = usage;
     }
 
-    /// Reserves the event queue's memory. Call it before the first duty cycle, once memory is locked.
+    /// Reserves the memory of the event queue and the idempotency keys. Call it before the first duty cycle, once memory is locked.
     #[doc(hidden)]
-    pub fn reserve_events(&mut self) {
-        self.state.reserve_events();
+    pub fn reserve_untouched(&mut self) {
+        self.state.reserve_untouched();
     }
 
     /// Appends the entry that raises a limit. Without log space or a quorum nothing happens, and the

@@ -37,7 +37,7 @@ impl CoreThread {
         &mut self,
         core: &mut Core<impl LiveNetwork, impl SegmentMemory, impl Service>,
     ) {
-        core.reserve_events();
+        core.reserve_untouched();
         let mut timers = self.observer.start();
         loop {
             let at = timers.now();

@@ -15,6 +15,9 @@ use quorate_subscription::server::{Connection, LAG_WAIT_NS};
 /// A trunk takes one place of `output.subscribers_max`. All trunks together may have this many
 /// branches for each place.
 const BRANCHES_PER_PLACE: usize = 16;
+/// Beyond that, as many more are for the trunks that have less than a quarter of them. So the viewers behind an HTTP
+/// gateway do not lock a FIX gateway out.
+const SMALL_TRUNK_DIVISOR: usize = 4;
 /// The trunks on which nobody has logged in, and the branches of each.
 const ANONYMOUS_TRUNKS_MAX: usize = 32;
 const ANONYMOUS_BRANCHES_MAX: usize = 64;
@@ -166,7 +169,9 @@ impl Server {
             (line.trunk.branch_count(), ANONYMOUS_BRANCHES_MAX)
         } else {
             let count = self.trunks.in_use().map(|line| line.trunk.branch_count()).sum();
-            (count, BRANCHES_PER_PLACE * self.capacity.subscribers)
+            let limit = BRANCHES_PER_PLACE * self.capacity.subscribers;
+            let is_small = line.trunk.branch_count() - waiting <= limit / SMALL_TRUNK_DIVISOR;
+            (count, if is_small { 2 * limit } else { limit })
         };
         let token = Token(self.last_token.0 + 1);
         self.last_token = token;

@@ -58,22 +58,29 @@ fn encode_one(schema: &Schema, shape: &Shape, json: &[u8]) -> Result<Vec<u8>, Cl
 }
 
 impl Decoder {
-    pub(super) fn decode(&self, result: Ended) -> Ended {
+    /// Sets `is_stale` if the result has fields that the schema lacks, which it leaves out.
+    pub(super) fn decode(&self, result: Ended, is_stale: &mut bool) -> Ended {
         let schema = &self.schema;
+        let mut decode = |shape: &Shape, bytes: &[u8]| {
+            schema.decode(shape, bytes).ok().or_else(|| {
+                *is_stale = true;
+                schema.decode_known(shape, bytes).ok()
+            })
+        };
         let text = |value: serde_json::Value| value.to_string().into_bytes();
         let response = result.map_err(|error| match error {
             ClientError::Rejected(MACHINE_ERROR, bytes) => {
                 // An error of a newer schema is still a rejection, and becomes `null`.
-                let error = schema.decode(&schema.error, &bytes).unwrap_or_default();
+                let error = decode(&schema.error, &bytes).unwrap_or_default();
                 ClientError::Rejected(MACHINE_ERROR, text(error))
             }
             other => other,
         })?;
         let shape = if self.is_query { &schema.answer } else { &schema.reply };
         let value = if self.is_batch {
-            batch_items(&response.bytes).map(|item| schema.decode(shape, item.ok()?).ok()).collect()
+            batch_items(&response.bytes).map(|item| decode(shape, item.ok()?)).collect()
         } else {
-            schema.decode(shape, &response.bytes).ok()
+            decode(shape, &response.bytes)
         };
         match value {
             Some(value) => Ok(Response { bytes: text(value), ..response }),

@@ -8,6 +8,7 @@ use std::task::{Poll, ready};
 use super::backlog::Backlog;
 use super::carrier::{Carrier, End, LineId, SESSION_ENDED};
 use super::json::Decoder;
+use super::keyed::{self, KeyGate, Keyed};
 use super::operation::{Operation, Responder, Response};
 use super::pace::Pace;
 use super::patience::Patience;
@@ -19,8 +20,9 @@ use crate::client::exit;
 use crate::client::file::ClientConfig;
 use crate::client::session::NO_LEADER;
 use crate::client::stop::StopCause;
+use quorate_base::frame::keyed::KeyHash;
 use quorate_base::types::{ClientSequence, Nanos, SessionId, Timestamp};
-use quorate_client::{Answer, ClientState, Outcome, Refusal, Request};
+use quorate_client::{Answer, ClientState, Obstacle, Outcome, Refusal, Request};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
 use quorate_machine::typed::UNKNOWN_MESSAGE;
@@ -36,6 +38,8 @@ pub(super) struct Job {
     pub(super) is_json: bool,
     /// The only number under which a command may be sent.
     pub(super) number: Option<ClientSequence>,
+    /// The idempotency key of a command.
+    pub(super) key: Option<KeyHash>,
     pub(super) deadline: Nanos,
     /// The latest time at which a command may enter the log. It is sent even after that, to use up its number.
     pub(super) expires: Option<Timestamp>,
@@ -45,6 +49,7 @@ pub(super) struct Job {
 struct Flight {
     request: Request,
     deadline: Nanos,
+    keyed: Option<Keyed>,
     decoder: Option<Decoder>,
     responder: Responder,
 }
@@ -61,6 +66,7 @@ struct Session {
     id: Option<SessionId>,
     observer: Observer,
     gate: SchemaGate,
+    key_gate: KeyGate,
     /// Each is sorted by request.
     commands: VecDeque<Flight>,
     queries: VecDeque<Flight>,
@@ -88,12 +94,13 @@ impl Session {
     }
 
     /// Whether a command with this outcome was kept from the service, or was undone by the engine.
-    /// An expiry does not count, because the program has asked for it.
+    /// An expiry or a repeat does not count, because the program has asked for it.
     fn is_refusal(&self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::TooLong => true,
             Outcome::Rejected { code } => {
-                code >= Rejection::ENGINE && code != Rejection::EXPIRED.0
+                code >= Rejection::ENGINE
+                    && ![Rejection::EXPIRED.0, Rejection::APPLIED_EARLIER.0].contains(&code)
                     || code == UNKNOWN_MESSAGE.0 && self.gate.is_typed()
             }
             Outcome::Applied | Outcome::Forgotten | Outcome::Unknown => false,
@@ -228,7 +235,7 @@ impl Line {
         }
         while let Poll::Ready(step) = self.start_next(carrier, now) {
             let job = self.queue.pop_front().expect("a job has started");
-            let Job { operation, deadline, mut responder, .. } = job;
+            let Job { operation, key, deadline, mut responder, .. } = job;
             if let Ok(Step::Sent(Request::Command(number), _)) = step {
                 self.session.unanswered.push_back(self.backlog.dequeue(&operation));
                 self.session.resume_at.get_or_insert(number);
@@ -238,7 +245,9 @@ impl Line {
             }
             match step {
                 Ok(Step::Sent(request, decoder)) => {
-                    let flight = Flight { request, deadline, decoder, responder };
+                    let is_batch = matches!(operation, Operation::Batch(_));
+                    let keyed = key.map(|_| if is_batch { Keyed::Batch } else { Keyed::Command });
+                    let flight = Flight { request, deadline, keyed, decoder, responder };
                     self.session.flights(request).push_back(flight);
                 }
                 Ok(Step::Done(response)) => {
@@ -332,6 +341,12 @@ impl Line {
             return Poll::Pending;
         }
         self.check_number(carrier)?;
+        if self.queue[0].key.is_some() && !ready!(self.session.key_gate.has_keys(carrier, self.id))
+        {
+            self.queue[0].responder.obstacle = Some(Obstacle::NeedsUpgrade);
+            let reason = "idempotency keys need feature level 11; run `quorate upgrade finalize`";
+            return Poll::Ready(Err(ClientError::NotSent(reason.to_owned())));
+        }
         let (id, job, gate) = (self.id, &self.queue[0], &mut self.session.gate);
         if let Some(own) = self.backlog.schema.get() {
             ready!(gate.compare(carrier, id, own))?;
@@ -341,6 +356,10 @@ impl Line {
             (encoded, decoder) = Some(ready!(gate.encode(carrier, id, &job.operation))?).unzip();
         }
         let sent = match encoded.as_ref().unwrap_or(&job.operation) {
+            operation if job.key.is_some() => {
+                let key = job.key.unwrap_or_default();
+                keyed::send(carrier, id, operation, key, job.expires).map(Request::Command)
+            }
             Operation::Command(bytes) => carrier.send(id, bytes, job.expires).map(Request::Command),
             Operation::Batch(commands) => {
                 let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();
@@ -511,6 +530,7 @@ impl Line {
     /// Completes the job that `answer` belongs to, unless that has timed out.
     pub(super) fn hear(&mut self, answer: &Answer<'_>) {
         self.session.gate.hear(answer);
+        self.session.key_gate.hear(answer);
         if let Some(patience) = &mut self.patience {
             patience.note_answer();
         }
@@ -541,10 +561,18 @@ impl Line {
         {
             self.session.resume_at = Some(ClientSequence(number.0 + 1));
         }
+        let result = match flight.keyed {
+            Some(keyed) => keyed.unpack(result),
+            None => result,
+        };
+        let mut is_stale = false;
         flight.responder.end(match &flight.decoder {
-            Some(decoder) => decoder.decode(result),
+            Some(decoder) => decoder.decode(result, &mut is_stale),
             None => result,
         });
+        if is_stale {
+            self.session.gate.forget_schema();
+        }
     }
 
     /// Unless the client asked for the end, fails the queue too: its commands may depend on those

@@ -222,13 +222,14 @@ impl Reads {
             };
             let result = Response::of(outcome, lag.sequence, reading.reply.to_vec());
             let mut result = result.map(|response| Response { lag: Some(lag.into()), ..response });
+            let mut is_stale = false;
             if let Some(decoder) = &job.decoder {
-                result = decoder.decode(result);
+                result = decoder.decode(result, &mut is_stale);
             } else if job.read.is_json {
                 self.schema = Some(json::fetched(reading.reply));
                 return again.push(Job { has_fetched: true, ..job });
             }
-            if matches!(result, Err(ClientError::Undecodable(_))) && !job.has_fetched {
+            if is_stale && !job.has_fetched {
                 self.schema = None;
                 return again.push(job);
             }

@@ -22,6 +22,7 @@ mod carrier;
 mod driver;
 mod gateway;
 mod json;
+mod keyed;
 mod line;
 mod local_reads;
 mod operation;
@@ -50,6 +51,7 @@ use super::deadline::Expires;
 use super::events::ClientEvents;
 use super::file::ClientConfig;
 use super::stop::StopCause;
+use quorate_base::frame::keyed::{KeyHash, NAME_LEASE};
 use quorate_base::types::{ClientSequence, NodeId, Timestamp};
 use quorate_client::{SessionTicket, Takeover};
 use quorate_io::clock::SystemClock;
@@ -86,6 +88,7 @@ pub struct Client<M = Untyped> {
     is_json: bool,
     /// The only number under which this handle's commands may be sent.
     number: Option<ClientSequence>,
+    key: Option<KeyHash>,
     machine: PhantomData<fn(M)>,
 }
 
@@ -141,6 +144,35 @@ impl<M> Client<M> {
         Self { number: Some(number), ..self.clone() }
     }
 
+    /// Returns a handle to the same session whose command or batch has this idempotency key, such as
+    /// the id of a payment.
+    ///
+    /// The cluster keeps the key with the command's result, for a day by default. A repeat gets that result,
+    /// from any session of the same identity, and is not applied again. So you can repeat the call after
+    /// [`ClientError::Unknown`], or after your program has crashed. Anonymous clients share their keys.
+    ///
+    /// Another command with the same key is rejected with
+    /// [`KEY_REUSED`](quorate_machine::service::Rejection::KEY_REUSED). If a long reply is no longer stored,
+    /// the repeat fails with [`ClientError::AppliedEarlier`]. Below feature level 11, the command is not sent.
+    ///
+    /// ```no_run
+    /// # let client: quorate::Client = quorate::Client::connect("client.toml").wait()?;
+    /// let payment = client.with_key("payment-4711");
+    /// assert_eq!(payment.execute(b"pay").wait()?, payment.execute(b"pay").wait()?);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn with_key(&self, key: impl AsRef<[u8]>) -> Self {
+        Self { key: Some(keyed::hash(key.as_ref())), ..self.clone() }
+    }
+
+    /// Lets the name of this session end once it has been unused for a key's lifetime. This uses a command's number.
+    #[doc(hidden)]
+    pub fn lease_name(&self) -> Pending<Response> {
+        let lease = Self { key: Some(NAME_LEASE), expires: None, ..self.clone() };
+        Pending::new(lease.start(Operation::Batch(Vec::new())), |ended| ended)
+    }
+
     /// Creates a client whose first request opens the session. Never blocks.
     ///
     /// # Errors
@@ -163,6 +195,7 @@ impl<M> Client<M> {
             expires,
             is_json: false,
             number,
+            key: None,
             machine: PhantomData,
         }
     }
@@ -243,10 +276,12 @@ impl<M> Client<M> {
         let responder = Responder::new(&operation, recipient);
         let deadline = SystemClock.now().plus(nanoseconds(self.timeout));
         let expires = self.expires.map(Expires::deadline);
+        let key = self.key.filter(|_| operation.is_command());
         let mut job = Job {
             operation,
             is_json: self.is_json,
             number: self.number,
+            key,
             deadline,
             expires,
             responder,

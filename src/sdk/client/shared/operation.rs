@@ -174,7 +174,7 @@ pub(super) struct Responder {
     is_command: bool,
     /// Set when a command is sent.
     pub(super) number: Option<ClientSequence>,
-    obstacle: Option<Obstacle>,
+    pub(super) obstacle: Option<Obstacle>,
     /// Set when the carrier refuses the request for good.
     pub(super) refusal: Option<Refusal>,
 }
@@ -208,7 +208,10 @@ impl Responder {
         if self.is_command {
             let has_arrived = matches!(
                 result,
-                Ok(_) | Err(ClientError::Rejected(..) | ClientError::Undecodable(_))
+                Ok(_)
+                    | Err(ClientError::Rejected(..)
+                        | ClientError::Undecodable(_)
+                        | ClientError::AppliedEarlier(_))
             );
             failure = (!has_arrived).then(Unread::new);
             exit::ended(1);

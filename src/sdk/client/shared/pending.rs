@@ -14,7 +14,7 @@ use crate::client::background::nanoseconds;
 use crate::client::file::ClientFileError;
 use crate::client::stop::StopCause;
 use crate::idle::{Deadlines, Idle, IdleAction, IdleKind};
-use quorate_base::types::ClientSequence;
+use quorate_base::types::{ClientSequence, Sequence};
 use quorate_client::{Obstacle, ReadOutcome, Refusal};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
@@ -74,6 +74,10 @@ pub enum ClientError<E = Infallible> {
          under its number; take the session over to continue with new numbers"
     )]
     NumberReused,
+    /// The command repeats one with the same [idempotency key](super::Client::with_key), which was applied at this
+    /// entry. Its reply was long, and is no longer stored.
+    #[error("the command was applied earlier, at entry {}, and its reply is no longer stored", .0.0)]
+    AppliedEarlier(Sequence),
 }
 
 impl ClientError {
@@ -91,6 +95,7 @@ impl ClientError {
             Self::Stopped(cause) => ClientError::Stopped(cause),
             Self::Replaced => ClientError::Replaced,
             Self::NumberReused => ClientError::NumberReused,
+            Self::AppliedEarlier(entry) => ClientError::AppliedEarlier(entry),
         }
     }
 }

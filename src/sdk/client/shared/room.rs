@@ -15,6 +15,7 @@ use super::operation::{Completion, Operation, Recipient, Responder};
 use super::{Client, ClientError, Pending};
 use crate::client::background::nanoseconds;
 use crate::client::deadline::Expires;
+use quorate_base::frame::keyed::KeyHash;
 use quorate_base::types::{ClientSequence, Nanos, Timestamp};
 use quorate_io::clock::SystemClock;
 
@@ -23,6 +24,7 @@ struct Unqueued {
     operation: Operation,
     is_json: bool,
     number: Option<ClientSequence>,
+    key: Option<KeyHash>,
     timeout: Duration,
     expires: Option<Timestamp>,
     result: oneshot::Sender<Completion>,
@@ -31,10 +33,10 @@ struct Unqueued {
 impl Unqueued {
     /// The command's timeout starts here.
     fn into_job(self) -> Job {
-        let Self { operation, is_json, number, timeout, expires, result } = self;
+        let Self { operation, is_json, number, key, timeout, expires, result } = self;
         let responder = Responder::new(&operation, Recipient::Pending(result));
         let deadline = SystemClock.now().plus(nanoseconds(timeout));
-        Job { operation, is_json, number, deadline, expires, responder }
+        Job { operation, is_json, number, key, deadline, expires, responder }
     }
 }
 
@@ -73,12 +75,13 @@ struct Sending<'a, M> {
 impl<'a, M> Sending<'a, M> {
     fn new(client: &'a Client<M>, command: Vec<u8>) -> (Self, oneshot::Receiver<Completion>) {
         let (result, receiver) = oneshot::channel();
-        let &Client { is_json, number, timeout, .. } = client;
+        let &Client { is_json, number, key, timeout, .. } = client;
         let expires = client.expires.map(Expires::deadline);
         let command = Unqueued {
             operation: Operation::Command(command),
             is_json,
             number,
+            key,
             timeout,
             expires,
             result,

@@ -61,6 +61,11 @@ impl SchemaGate {
         Poll::Ready(json::encode(&self.schema.insert((schema, carrier.channel())).0, operation))
     }
 
+    /// Makes the next JSON request fetch the schema again.
+    pub(super) fn forget_schema(&mut self) {
+        self.schema = None;
+    }
+
     fn fetch(&mut self, carrier: &mut dyn Carrier, line: LineId) -> Poll<Vec<u8>> {
         if self.asked.is_none() && self.answer.is_none() {
             match carrier.query(line, Schema::QUERY) {

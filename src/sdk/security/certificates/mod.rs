@@ -302,9 +302,15 @@ pub fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
+/// Starts each section on a line of its own. After `cat chain key`, a byte order mark or the last line of the
+/// first file can precede it.
+fn unjoined(text: &str) -> String {
+    text.replace("-----BEGIN ", "\n-----BEGIN ")
+}
+
 /// The file's private key, if it can sign.
 fn private_key(text: &str, issuers: &Issuers) -> Result<PrivateKeyDer<'static>, ContentError> {
-    let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
+    let key = PrivateKeyDer::from_pem_slice(unjoined(text).as_bytes()).map_err(|_| {
         if text.contains("ENCRYPTED PRIVATE KEY") {
             ContentError::EncryptedKey
         } else {
@@ -323,7 +329,7 @@ fn private_key(text: &str, issuers: &Issuers) -> Result<PrivateKeyDer<'static>, 
 }
 
 fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, ContentError> {
-    let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let all: Result<_, _> = CertificateDer::pem_slice_iter(unjoined(text).as_bytes()).collect();
     all.map_err(|error| {
         // The parser's message would quote a line of the file, which also holds the private key.
         let cause = match error {

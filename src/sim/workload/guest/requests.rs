@@ -5,6 +5,7 @@
 
 use crate::workload::library::Library;
 use quorate_base::frame::Kind;
+use quorate_base::frame::keyed::KeyItem;
 use quorate_base::frame::payload::batch_items;
 use quorate_base::limits::COMMAND_PREFIX_BYTES;
 use quorate_base::types::ClientSequence;
@@ -14,7 +15,7 @@ use quorate_client::Refusal;
 pub const COMMAND_BYTES_MAX: usize = 8000;
 pub(super) const PADDING_BYTES_MAX: usize = 1200;
 
-/// One client's requests, in order. A request of several commands is a batch.
+/// One client's requests, in order. A request of several commands is a batch, whose last may be a key.
 #[derive(Default)]
 pub(crate) struct Requests {
     pub(crate) all: Vec<Vec<Vec<u8>>>,
@@ -36,7 +37,11 @@ impl Requests {
                 client.send(&padded)?
             }
             batch => {
-                let batch: Vec<_> = batch.iter().map(|command| with_length(command)).collect();
+                let item = |command: &Vec<u8>| {
+                    let framed = with_length(command);
+                    if KeyItem::split(&framed).is_some() { command.clone() } else { framed }
+                };
+                let batch: Vec<_> = batch.iter().map(item).collect();
                 client.send_batch(&batch.iter().map(Vec::as_slice).collect::<Vec<_>>(), None)?
             }
         };

@@ -8,6 +8,7 @@ use quorate_sdk::client::shared::{Client, ClientError, Operation, Pending, Respo
 use tokio::time::Instant;
 
 use crate::problem::{Kind, Problem};
+use crate::readiness;
 
 /// The first attempt, and three repetitions.
 const ATTEMPTS_MAX: u8 = 4;
@@ -38,8 +39,14 @@ impl Failure {
         }
     }
 
-    fn of(error: &ClientError, obstacle: Option<Obstacle>, refusal: Option<Refusal>) -> Self {
+    pub fn of(error: &ClientError, obstacle: Option<Obstacle>, refusal: Option<Refusal>) -> Self {
+        if obstacle == Some(Obstacle::NoSpace) {
+            readiness::note_no_space();
+        }
         let kind = match (error, obstacle, refusal) {
+            (ClientError::AppliedEarlier(entry), ..) => {
+                return Kind::ReplyGone.because(error).with("sequence", entry.0.to_string()).into();
+            }
             (ClientError::NumberReused, ..) => {
                 let detail = "the session has applied another command under this number";
                 return Kind::OtherCommand.because(detail).into();

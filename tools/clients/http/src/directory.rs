@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use quorate_base::frame::output::IdentityName;
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::client::shared::SharedGateway;
+use quorate_sdk::security::credential::Credential;
 
 use crate::identity::{Identity, Limits};
 use crate::options::ServeOptions;
@@ -49,11 +50,9 @@ pub struct Directory {
 impl Directory {
     pub fn new(
         options: &ServeOptions,
-        mut config: ClientConfig,
+        config: ClientConfig,
         channel: SharedGateway,
     ) -> Result<Self, Fatal> {
-        // The client file's own credential must never serve a caller.
-        config.credential_file = None;
         let limits = Limits::of(options);
         let anonymous =
             options.anonymous.then(|| Identity::new(None, config.clone(), channel.clone(), limits));
@@ -107,15 +106,21 @@ impl Directory {
         }
         let loaded = match (earlier, read.and_then(Result::ok)) {
             // The file was only touched or copied, so its sessions and streams continue.
-            (Some((identity, old)), Some((_, key))) if old == key && !identity.is_withdrawn() => {
-                Some((identity, key))
+            (Some((identity, old)), Some((_, new)))
+                if old == new.http_token_key() && !identity.is_withdrawn() =>
+            {
+                Some((identity, old))
             }
             (earlier, read) => {
                 if let Some((identity, _)) = earlier {
                     identity.withdraw();
                 }
-                read.map(|(config, key)| {
-                    (Identity::new(Some(name), config, self.channel.clone(), self.limits), key)
+                read.map(|(config, credential)| {
+                    let key = credential.http_token_key();
+                    (
+                        Identity::new(Some(credential), config, self.channel.clone(), self.limits),
+                        key,
+                    )
                 })
             }
         };
@@ -123,13 +128,13 @@ impl Directory {
         loaded
     }
 
-    fn read(&self, name: IdentityName, file: PathBuf) -> Result<(ClientConfig, TokenKey), Fatal> {
+    fn read(&self, name: IdentityName, file: PathBuf) -> Result<(ClientConfig, Credential), Fatal> {
         let mut config = self.config.clone();
         config.credential_file = Some(file);
         config.check()?;
         let credential = config.credential()?.filter(|credential| credential.name() == name);
         let credential = credential.ok_or("it belongs to an identity with another name")?;
-        Ok((config, credential.http_token_key()))
+        Ok((config, credential))
     }
 
     /// Withdraws the identity if its file has been removed or replaced.

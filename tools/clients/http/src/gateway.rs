@@ -4,28 +4,42 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_base::limits::HTTP_GATEWAY_NAME;
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::client::shared::SharedGateway;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::directory::Directory;
-use crate::identity::Identity;
+use crate::identity::Quota;
+use crate::load::Load;
 use crate::metrics::Metrics;
 use crate::options::ServeOptions;
+use crate::readiness::Readiness;
 use crate::schemas::Schemas;
-use crate::streams::SharedStreams;
+use crate::streams::{self, SharedStreams, Taps};
+use crate::tokens::Provider;
 use crate::{Fatal, lock, report};
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// With more identities than this that have a shared session, an idle one is closed after one interval.
+const LINGERING_SESSIONS_MAX: usize = 256;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 pub struct Gateway {
     pub options: ServeOptions,
     pub directory: Directory,
     pub schemas: Schemas,
+    pub provider: Option<Provider>,
+    pub commands: Load,
+    pub queries: Load,
+    /// `None` if the client file has no output address.
+    pub taps: Option<Taps>,
     pub shared_streams: SharedStreams,
+    /// It leaves an eighth of the connections to commands and probes.
+    pub streams: Quota,
+    pub readiness: Readiness,
     pub metrics: Metrics,
     is_stopping: watch::Sender<bool>,
     warned_at: Mutex<Option<Instant>>,
@@ -35,13 +49,23 @@ impl Gateway {
     /// Does not wait for the cluster.
     pub fn start(options: ServeOptions) -> Result<Arc<Self>, Fatal> {
         let mut config = ClientConfig::load(&options.client)?;
-        "quorate-http".clone_into(&mut config.name);
+        HTTP_GATEWAY_NAME.clone_into(&mut config.name);
         config.timeout = options.timeout;
         config.session_timeout = options.session_timeout;
         config.check()?;
         let channel = SharedGateway::new(&config)?;
+        let schemas = Schemas::follow(&channel.unconnected(config.clone()), options.timeout);
+        // The client file's own credential must never serve a caller.
+        config.credential_file = None;
+        let streams_max = options.connections_max - options.connections_max.div_ceil(8);
         let gateway = Arc::new(Self {
-            schemas: Schemas::follow(channel.unconnected(config.clone())),
+            schemas,
+            provider: Provider::start(&options)?,
+            commands: Load::new(options.timeout),
+            queries: Load::new(options.timeout),
+            taps: Taps::start(&config)?,
+            streams: Quota::new(streams_max, "streams of all identities (--connections-max)"),
+            readiness: Readiness::default(),
             directory: Directory::new(&options, config, channel)?,
             options,
             shared_streams: SharedStreams::default(),
@@ -85,20 +109,22 @@ impl Gateway {
     async fn keep_up(self: Arc<Self>) {
         loop {
             tokio::time::sleep(UPKEEP_INTERVAL).await;
-            for identity in self.directory.identities() {
+            let idle = self.options.session_idle;
+            self.readiness.close_if_idle(idle);
+            let identities = self.directory.identities();
+            let open = identities.iter().filter(|it| it.shared.is_open()).count();
+            let shared_idle = if open > LINGERING_SESSIONS_MAX { UPKEEP_INTERVAL } else { idle };
+            for identity in identities {
                 self.directory.recheck(&identity);
-                identity.sessions.release_idle(self.options.session_idle);
-                identity.shared.close_if_idle(self.options.session_idle);
-                if identity.name.is_some() && identity.shared_readers.get() > 0 {
-                    tokio::spawn(withdraw_if_revoked(identity, self.options.timeout));
+                identity.sessions.release_idle(idle);
+                identity.shared.close_if_idle(shared_idle);
+                if identity.shared_readers.get() > 0
+                    && let Some(name) = identity.name
+                    && let Ok(turn) = identity.watch.try_take()
+                {
+                    tokio::spawn(streams::watch(Arc::clone(&self), identity, name, turn));
                 }
             }
         }
-    }
-}
-
-async fn withdraw_if_revoked(identity: Arc<Identity>, timeout: Duration) {
-    if identity.shared.is_revoked(Instant::now() + timeout).await {
-        identity.withdraw();
     }
 }

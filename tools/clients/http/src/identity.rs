@@ -5,7 +5,8 @@ use std::sync::Arc;
 use quorate_base::frame::output::IdentityName;
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::client::shared::SharedGateway;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use quorate_sdk::security::credential::Credential;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::metrics::Gauge;
 use crate::options::ServeOptions;
@@ -14,7 +15,7 @@ use crate::sessions::SessionTable;
 use crate::single::SharedSession;
 
 const REQUESTS_MAX: usize = 1024;
-const LOGINS_MAX: usize = 8;
+const LOGINS_MAX: usize = 32;
 
 #[derive(Clone, Copy)]
 pub struct Limits {
@@ -36,17 +37,22 @@ impl Limits {
 pub struct Identity {
     /// `None` for the anonymous callers.
     pub name: Option<IdentityName>,
+    pub credential: Option<Credential>,
     pub config: ClientConfig,
     pub channel: SharedGateway,
     pub sessions: SessionTable,
     pub shared: SharedSession,
-    pub requests: Quota,
+    pub changes: Quota,
+    pub queries: Quota,
     pub streams: Quota,
-    pub subscriptions: Quota,
-    /// For subscriptions that end right after their login, while `subscriptions` is used up.
+    /// For the subscriptions that serve one caller each.
+    pub histories: Quota,
+    /// For the shared subscriptions to public streams.
+    pub rings: Quota,
+    /// For the subscriptions that no node has accepted yet.
     pub logins: Quota,
-    /// Signals that the nodes answer, but have not accepted one of those logins.
-    pub login_refused: Notify,
+    /// For the task that notices a revocation on behalf of `shared_readers`.
+    pub watch: Quota,
     /// For ending the sessions whose ids no caller has received.
     pub endings: Quota,
     /// The callers that read a public stream from a shared subscription, which does not notice their revocation.
@@ -56,22 +62,25 @@ pub struct Identity {
 
 impl Identity {
     pub fn new(
-        name: Option<IdentityName>,
+        credential: Option<Credential>,
         config: ClientConfig,
         channel: SharedGateway,
         limits: Limits,
     ) -> Arc<Self> {
         Arc::new(Self {
-            name,
+            name: credential.as_ref().map(Credential::name),
+            credential,
             shared: SharedSession::new(config.clone(), channel.clone()),
             config,
             channel,
             sessions: SessionTable::new(limits.sessions),
-            requests: Quota::new(REQUESTS_MAX, "requests in progress"),
+            changes: Quota::new(REQUESTS_MAX, "commands in progress"),
+            queries: Quota::new(REQUESTS_MAX, "queries in progress"),
             streams: Quota::new(limits.streams, "streams (--streams-max)"),
-            subscriptions: Quota::new(limits.subscriptions, "subscriptions (--subscriptions-max)"),
+            histories: Quota::new(limits.subscriptions, "subscriptions (--subscriptions-max)"),
+            rings: Quota::new(limits.subscriptions, "live streams"),
             logins: Quota::new(LOGINS_MAX, "logins"),
-            login_refused: Notify::new(),
+            watch: Quota::new(1, "watch"),
             endings: Quota::new(limits.sessions, "endings"),
             shared_readers: Gauge::default(),
             is_withdrawn: watch::Sender::new(false),
@@ -93,7 +102,7 @@ impl Identity {
     }
 }
 
-/// A limit on what one identity uses at a time.
+/// A limit on what is used at a time.
 pub struct Quota {
     free: Arc<Semaphore>,
     limit: usize,
@@ -101,14 +110,14 @@ pub struct Quota {
 }
 
 impl Quota {
-    fn new(limit: usize, noun: &'static str) -> Self {
+    pub fn new(limit: usize, noun: &'static str) -> Self {
         Self { free: Arc::new(Semaphore::new(limit)), limit, noun }
     }
 
     pub fn try_take(&self) -> Result<OwnedSemaphorePermit, Problem> {
         Arc::clone(&self.free).try_acquire_owned().map_err(|_| {
             let Self { limit, noun, .. } = self;
-            Kind::Limit.because(format!("this identity has reached its limit of {limit} {noun}"))
+            Kind::Limit.because(format!("the limit of {limit} {noun} is reached"))
         })
     }
 

@@ -4,12 +4,13 @@
 //! |---|---|
 //! | `server` | Accepts connections, and stops in order |
 //! | `routes`, `call` | Turn a request into a checked call, and its result into a response |
-//! | `token`, `directory`, `identity` | Find the identity of a caller, and hold what it uses |
+//! | `tokens`, `directory`, `identity` | Find the identity of a caller, and hold what it uses |
 //! | `sessions` | Applies numbered commands exactly once |
-//! | `single` | Sends commands and queries that have no session of their own |
+//! | `single` | Sends queries, and commands with an idempotency key |
+//! | `load`, `readiness` | Notice an overload or an outage early |
 //! | `streams` | Serves streams as server-sent events |
 //! | `attempts`, `problem` | Decide what a failure means for the caller |
-//! | `schemas`, `openapi` | Convert and describe the service's messages |
+//! | `schemas` | Converts the service's messages |
 
 #![forbid(unsafe_code)]
 
@@ -18,19 +19,19 @@ mod body;
 mod call;
 mod directory;
 mod gateway;
-mod hs256;
 mod identity;
+mod load;
 mod metrics;
-mod openapi;
 mod options;
 mod problem;
+mod readiness;
 mod routes;
 mod schemas;
 mod server;
 mod sessions;
 mod single;
 mod streams;
-mod token;
+mod tokens;
 
 use std::error::Error;
 use std::fmt::Display;
@@ -50,7 +51,7 @@ fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Serve(options) => {
             options.exit_if_exposed();
-            server::run(options)
+            server::run(*options)
         }
         Command::Token(options) => print_token(&options),
     };
@@ -62,8 +63,9 @@ fn main() -> ExitCode {
 
 fn print_token(options: &TokenOptions) -> Result<(), Fatal> {
     let credential = Credential::load(&options.credential)?;
-    let claims = token::Claims::new(credential.name(), options.valid_for, options.streams_only);
-    let token = claims.sign(&credential.http_token_key());
+    let key = credential.http_token_key();
+    let token =
+        tokens::own::issue(credential.name(), &key, options.valid_for, options.streams_only);
     Ok(writeln!(std::io::stdout(), "{token}")?)
 }
 

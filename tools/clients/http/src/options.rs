@@ -8,6 +8,9 @@ use axum::http::{HeaderValue, Uri};
 use clap::builder::RangedU64ValueParser;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, Args, CommandFactory, Parser};
+use quorate_base::limits::HTTP_GATEWAY_NAME;
+
+use crate::tokens::Source;
 
 const DAY_MS: u64 = 86_400_000;
 const DURATION_DAYS_MAX: u64 = 3650;
@@ -17,7 +20,7 @@ const DURATION_DAYS_MAX: u64 = 3650;
 #[command(name = "quorate-http", version)]
 pub enum Command {
     /// Run the gateway
-    Serve(ServeOptions),
+    Serve(Box<ServeOptions>),
     /// Print a bearer token for an identity
     Token(TokenOptions),
 }
@@ -34,6 +37,21 @@ pub struct ServeOptions {
     /// Run requests without a token as an anonymous client
     #[arg(long, group = "callers")]
     pub anonymous: bool,
+    /// Also accept the RS256 and ES256 tokens of the identity provider that has exactly this `iss`
+    #[arg(long, value_name = "URL", requires_all = ["credentials", "audience", "identity_claim"])]
+    pub issuer: Option<String>,
+    /// Accept a provider's token only if its `aud` has this
+    #[arg(long, value_name = "TEXT")]
+    audience: Option<String>,
+    /// Take the identity's name from this claim of the provider's tokens
+    #[arg(long, value_name = "CLAIM", requires = "issuer")]
+    pub identity_claim: Option<String>,
+    /// Read the provider's keys from here, and not from where its discovery document says
+    #[arg(long, value_name = "URL|FILE", requires = "issuer", value_parser = Source::parse)]
+    pub key_set: Option<Source>,
+    /// Accept POST /commands without an Idempotency-Key, although a request that is resent is then applied twice
+    #[arg(long)]
+    pub allow_commands_without_key: bool,
     /// Listen on this IP address and port
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:8080")]
     pub listen: SocketAddr,
@@ -57,7 +75,7 @@ pub struct ServeOptions {
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = session_timeout)]
     pub session_timeout: Duration,
     /// Keep at most this many connections open
-    #[arg(long, value_name = "N", default_value_t = 4096, value_parser = count())]
+    #[arg(long, value_name = "N", default_value_t = 16_384, value_parser = count())]
     pub connections_max: usize,
     /// Hold at most this many sessions for one identity
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = count())]
@@ -65,12 +83,16 @@ pub struct ServeOptions {
     /// Serve at most this many streams to one identity
     #[arg(long, value_name = "N", default_value_t = 1024, value_parser = count())]
     pub streams_max: usize,
-    /// Keep at most this many subscriptions to the cluster for one identity
+    /// Keep at most this many subscriptions for one identity's readers of history, and as many for its live streams
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = count())]
     pub subscriptions_max: usize,
 }
 
 impl ServeOptions {
+    pub fn audience(&self) -> &str {
+        self.audience.as_deref().unwrap_or(HTTP_GATEWAY_NAME)
+    }
+
     /// Exits as for any wrong command line if tokens would cross a network unencrypted by mistake.
     pub fn exit_if_exposed(&self) {
         if !self.listen.ip().is_loopback() && self.certificate.is_none() && !self.plaintext {

@@ -15,8 +15,8 @@ pub enum Kind {
     Forbidden,
     Scope,
     OriginForbidden,
-    BrowserPost,
     NoSession,
+    NoStream,
     NoRoute,
     Method,
     SlowBody,
@@ -26,6 +26,7 @@ pub enum Kind {
     ReplyGone,
     TooOld,
     TooLong,
+    KeyReused,
     Rejected,
     EngineRejected,
     DeadlineMissed,
@@ -37,10 +38,10 @@ pub enum Kind {
 }
 
 /// What all problems of one kind say.
-pub struct Row {
+struct Row {
     kind: Kind,
     status: u16,
-    pub code: &'static str,
+    code: &'static str,
     action: &'static str,
     /// Whether the command's number is used.
     number: &'static str,
@@ -59,16 +60,16 @@ const fn row(
 /// In the order of [`Kind`]. A problem that arises before the cluster was asked says nothing about an
 /// earlier attempt, so its number is unknown, unless no attempt with this body can have been sent.
 #[rustfmt::skip]
-pub const ROWS: [Row; 26] = [
+const ROWS: [Row; 27] = [
     row(Kind::Invalid, 400, ["invalid", "correct", "unused"], "The request is invalid"),
-    row(Kind::IdempotencyKey, 400, ["idempotency-key", "correct", "unused"], "Idempotency keys are not supported"),
+    row(Kind::IdempotencyKey, 400, ["idempotency-key", "correct", "unused"], "The command has no valid idempotency key"),
     row(Kind::Unauthorized, 401, ["unauthorized", "stop", "unknown"], "The request has no valid token"),
     row(Kind::Revoked, 401, ["revoked", "stop", "unknown"], "The credential is no longer valid"),
-    row(Kind::Forbidden, 403, ["forbidden", "stop", "unknown"], "The identity may not read this stream"),
+    row(Kind::Forbidden, 403, ["forbidden", "stop", "unknown"], "The caller lacks the right"),
     row(Kind::Scope, 403, ["scope", "stop", "unknown"], "The token has the wrong scope"),
     row(Kind::OriginForbidden, 403, ["origin-forbidden", "stop", "unknown"], "The page's origin is not allowed"),
-    row(Kind::BrowserPost, 403, ["browser-post", "stop", "unknown"], "A browser must use a session"),
     row(Kind::NoSession, 404, ["no-session", "reconcile", "unknown"], "The session has ended or is lost"),
+    row(Kind::NoStream, 404, ["no-stream", "correct", "unused"], "There is no such stream"),
     row(Kind::NoRoute, 404, ["no-route", "correct", "unused"], "There is no such route"),
     row(Kind::Method, 405, ["method", "correct", "unused"], "The route does not have this method"),
     row(Kind::SlowBody, 408, ["slow-body", "repeat", "unknown"], "The body did not arrive"),
@@ -78,6 +79,7 @@ pub const ROWS: [Row; 26] = [
     row(Kind::ReplyGone, 410, ["reply-gone", "reconcile", "used"], "The reply is no longer stored"),
     row(Kind::TooOld, 410, ["too-old", "reconcile", "unknown"], "The message is no longer stored"),
     row(Kind::TooLong, 413, ["too-long", "correct", "unused"], "The request is too long"),
+    row(Kind::KeyReused, 422, ["key-reused", "stop", "unused"], "Another command has this idempotency key"),
     row(Kind::Rejected, 422, ["rejected", "continue", "used"], "The service rejected the request"),
     row(Kind::EngineRejected, 422, ["engine-rejected", "continue", "used"], "The engine rejected the request"),
     row(Kind::DeadlineMissed, 422, ["deadline-missed", "continue", "used"], "The command missed its deadline"),
@@ -116,11 +118,6 @@ impl Problem {
     pub fn numbered(self) -> Self {
         let number = self.kind.row().number;
         self.with("number", number)
-    }
-
-    /// For a command without a number, whose repetition would be another command.
-    pub fn unrepeatable(self) -> Self {
-        if self.kind == Kind::UnknownOutcome { self.with("action", "reconcile") } else { self }
     }
 
     pub fn into_json(self) -> String {
@@ -168,13 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_numbered_command_is_repeated_after_an_unknown_outcome() {
-        let parse = |problem: Problem| problem.into_json().parse::<Value>().unwrap();
-        let numbered = parse(Kind::UnknownOutcome.because("").numbered());
-        assert_eq!([&numbered["action"], &numbered["number"]], ["repeat", "unknown"]);
-        let single = parse(Kind::UnknownOutcome.because("").unrepeatable());
-        assert_eq!(single["action"], "reconcile");
-        assert_eq!(single.get("number"), None);
-        assert_eq!(parse(Kind::Unavailable.because("").unrepeatable())["action"], "repeat");
+    fn openapi_document_lists_every_code() {
+        let document =
+            quorate_sdk::openapi::document(&quorate_machine::typed::Schema::default(), false);
+        let listed = &document["components"]["schemas"]["quorate.Problem"]["properties"]["code"];
+        assert_eq!(listed["enum"], json!(ROWS.map(|row| row.code)));
     }
 }

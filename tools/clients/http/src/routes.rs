@@ -7,22 +7,23 @@ use axum::extract::{MatchedPath, Path, Query, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post, put};
+use axum::routing::{any, get, post, put};
 use axum::{Router, body::Bytes};
 use quorate_machine::service::Rejection;
 use quorate_machine::typed::MACHINE_ERROR;
+use quorate_sdk::openapi;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
-use tower_http::cors::CorsLayer;
+use tower_http::cors::{AllowHeaders, CorsLayer};
 
 use crate::attempts::Verdict;
-use crate::call::{Call, Caller, DEADLINE_HEADER};
+use crate::call::{Call, Caller, Purpose};
 use crate::gateway::Gateway;
 use crate::problem::{Kind, Problem};
 use crate::schemas::Part;
 use crate::sessions::{self, NUMBER_MAX};
-use crate::{openapi, streams};
+use crate::streams;
 
 const SEQUENCE_HEADER: HeaderName = HeaderName::from_static("quorate-sequence");
 const INCARNATION_HEADER: HeaderName = HeaderName::from_static("quorate-incarnation");
@@ -37,6 +38,7 @@ type Answer = Result<Response, Problem>;
 pub fn router(gateway: &Arc<Gateway>) -> Router {
     let no_route = async || Kind::NoRoute.because("GET /openapi.json lists the routes");
     let no_method = async || Kind::Method.because("the header Allow lists the route's methods");
+    let observed = from_fn_with_state(Arc::clone(gateway), observe);
     let router = Router::new()
         .route("/sessions", post(open_session))
         .route("/sessions/{id}", get(get_session).delete(end_session))
@@ -45,31 +47,27 @@ pub fn router(gateway: &Arc<Gateway>) -> Router {
         .route("/queries", post(query))
         .route("/streams/{name}", get(follow_stream))
         .route("/openapi.json", get(describe))
-        .route("/healthz", get(async || "ok\n"))
-        .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
-        .layer(from_fn_with_state(Arc::clone(gateway), observe))
-        .with_state(Arc::clone(gateway));
-    match gateway.options.allow_origin.as_slice() {
+        .layer(observed.clone());
+    let router = match gateway.options.allow_origin.as_slice() {
         [] => router,
         origins => router.layer(cors(origins)),
-    }
+    };
+    // Some proxies probe with OPTIONS, which CORS would always answer with 200.
+    router
+        .route("/healthz", any(async || "ok\n").layer(observed.clone()))
+        .route("/readyz", any(ready).layer(observed))
+        .with_state(Arc::clone(gateway))
 }
 
 fn cors(origins: &[HeaderValue]) -> CorsLayer {
-    let deadline = HeaderName::from_static(DEADLINE_HEADER);
     CorsLayer::new()
         .allow_origin(origins.to_vec())
         .allow_methods([Method::GET, Method::POST, Method::PUT, Method::DELETE])
-        .allow_headers([
-            header::AUTHORIZATION,
-            header::CACHE_CONTROL,
-            header::CONTENT_TYPE,
-            LAST_EVENT_HEADER,
-            deadline,
-        ])
+        // Libraries for tracing add headers of their own.
+        .allow_headers(AllowHeaders::mirror_request())
         .expose_headers([
             header::LOCATION,
             header::RETRY_AFTER,
@@ -102,20 +100,20 @@ fn session_json(state: sessions::State) -> impl IntoResponse {
 }
 
 async fn open_session(State(gateway): Shared, request: Request) -> Answer {
-    let call = Call::accept(&gateway, request).await?;
+    let call = Call::accept(&gateway, Purpose::Change, request).await?;
     let state = sessions::open(&gateway, &call).await?;
     let location = [(header::LOCATION, format!("/sessions/{}", state.id))];
     Ok((StatusCode::CREATED, location, session_json(state)).into_response())
 }
 
 async fn get_session(State(gateway): Shared, path: Segments<String>, request: Request) -> Answer {
-    let call = Call::accept(&gateway, request).await?;
+    let call = Call::accept(&gateway, Purpose::Change, request).await?;
     let id = segments(path)?.parse()?;
     Ok(session_json(sessions::state(&gateway, &call, id).await?).into_response())
 }
 
 async fn end_session(State(gateway): Shared, path: Segments<String>, request: Request) -> Answer {
-    let call = Call::accept(&gateway, request).await?;
+    let call = Call::accept(&gateway, Purpose::Change, request).await?;
     sessions::end(&gateway, &call, segments(path)?.parse()?).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -126,7 +124,7 @@ async fn put_command(
     request: Request,
 ) -> Answer {
     let answer = async {
-        let call = Call::accept(&gateway, request).await?;
+        let call = Call::accept(&gateway, Purpose::Change, request).await?;
         let (id, number) = segments(path)?;
         let id = id.parse()?;
         let command = sessions::Command {
@@ -134,6 +132,7 @@ async fn put_command(
             expires: call.expires()?,
             bytes: gateway.schemas.encode(|it| &it.command, &call.body, call.deadline).await?,
         };
+        let _admitted = gateway.commands.admit(call.identity.name)?;
         let (verdict, incarnation) = sessions::put(&gateway, &call, id, &command).await?;
         let answer = respond(&gateway, |it| &it.reply, verdict).await.map_err(Problem::numbered);
         Ok(([(INCARNATION_HEADER, HeaderValue::from(incarnation))], answer).into_response())
@@ -150,25 +149,21 @@ fn command_number(text: &str) -> Result<u64, Problem> {
 }
 
 async fn post_command(State(gateway): Shared, request: Request) -> Answer {
-    let call = Call::accept(&gateway, request).await?;
-    let advice = "use POST /sessions and PUT /sessions/{id}/commands/{n}, which is safe to repeat";
-    if call.headers.contains_key(header::ORIGIN) {
-        let detail = format!("a browser may resend a POST, which would be applied twice; {advice}");
-        return Err(Kind::BrowserPost.because(detail));
-    }
-    // Some clients resend a POST that has such a header, so ignoring it would do harm.
-    if ["idempotency-key", "x-idempotency-key"].iter().any(|it| call.headers.contains_key(*it)) {
-        return Err(Kind::IdempotencyKey.because(format!("each POST is a new command; {advice}")));
-    }
+    let call = Call::accept(&gateway, Purpose::Change, request).await?;
+    let key = call.key(gateway.options.allow_commands_without_key)?;
     let expires = call.expires()?;
     let command = gateway.schemas.encode(|it| &it.command, &call.body, call.deadline).await?;
-    let verdict = call.identity.shared.command(&command, expires, call.deadline).await;
-    respond(&gateway, |it| &it.reply, verdict.map_err(Problem::unrepeatable)?).await
+    let _admitted = gateway.commands.admit(call.identity.name)?;
+    let verdict = call.identity.shared.command(&command, key, expires, call.deadline).await?;
+    respond(&gateway, |it| &it.reply, verdict).await
 }
 
 async fn query(State(gateway): Shared, request: Request) -> Answer {
-    let call = Call::accept(&gateway, request).await?;
-    let query = gateway.schemas.encode(|it| &it.query, &call.body, call.deadline).await?;
+    let call = Call::accept(&gateway, Purpose::Query, request).await?;
+    // Generated clients send no body for `null`.
+    let body = if call.body.is_empty() { &b"null"[..] } else { &call.body };
+    let query = gateway.schemas.encode(|it| &it.query, body, call.deadline).await?;
+    let _admitted = gateway.queries.admit(call.identity.name)?;
     let verdict = call.identity.shared.query(&query, call.deadline).await?;
     respond(&gateway, |it| &it.answer, verdict).await
 }
@@ -196,6 +191,9 @@ async fn respond(gateway: &Gateway, part: Part, verdict: Verdict) -> Answer {
                 None => problem.with("bytes", hex::encode(payload)),
             })
         }
+        Verdict::Rejected(code @ Rejection::KEY_REUSED, payload) => {
+            Err(Kind::KeyReused.because(code.explain(&payload)))
+        }
         Verdict::Rejected(code @ Rejection::EXPIRED, payload) => {
             Err(Kind::DeadlineMissed.because(code.explain(&payload)))
         }
@@ -210,6 +208,7 @@ struct StreamParameters {
     start: Option<String>,
     generation: Option<String>,
     access_token: Option<String>,
+    heartbeat: Option<bool>,
 }
 
 async fn follow_stream(
@@ -219,7 +218,7 @@ async fn follow_stream(
     headers: HeaderMap,
 ) -> Answer {
     let Query(parameters) = parameters.map_err(|error| Kind::Invalid.because(error))?;
-    let caller = Caller::of(&gateway, &headers, parameters.access_token.as_deref())?;
+    let caller = Caller::of(&gateway, &headers, parameters.access_token.as_deref()).await?;
     let last_event =
         headers.get(LAST_EVENT_HEADER).map(|id| String::from_utf8_lossy(id.as_bytes()));
     let cursor = streams::Cursor::parse(
@@ -228,7 +227,7 @@ async fn follow_stream(
         parameters.generation.as_deref(),
         last_event.as_deref(),
     )?;
-    streams::serve(gateway, caller, cursor).await
+    streams::serve(gateway, caller, cursor, parameters.heartbeat == Some(true)).await
 }
 
 async fn describe(State(gateway): Shared) -> Answer {
@@ -242,7 +241,7 @@ async fn describe(State(gateway): Shared) -> Answer {
 }
 
 async fn ready(State(gateway): Shared) -> Answer {
-    gateway.schemas.check_ready().map(|()| "ok\n".into_response())
+    gateway.readiness.check(&gateway).await.map(|()| "ok\n".into_response())
 }
 
 async fn metrics(State(gateway): Shared) -> Response {

@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::problem::{Kind, Problem};
 use crate::report;
 
-const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+/// The gateway is cut off if no node answers for this long, or for its timeout if that is shorter.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bounds the load that invalid requests put on the nodes.
 const REFRESH_PAUSE: Duration = Duration::from_millis(20);
-/// The gateway is ready while its schema is no older than this.
-const READY_AGE: Duration = Duration::from_secs(15);
 /// A longer message is converted without holding up the other requests of its thread.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
@@ -63,8 +63,7 @@ fn convert<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
 
 #[derive(Default)]
 struct State {
-    /// With the time at which it last arrived.
-    recorded: Option<(Arc<Recorded>, Instant)>,
+    recorded: Option<Arc<Recorded>>,
     /// When the last finished fetch began.
     asked_at: Option<Instant>,
     /// Why that fetch failed.
@@ -78,7 +77,8 @@ pub struct Schemas {
 
 impl Schemas {
     /// Starts a task that keeps the schema current.
-    pub fn follow(client: Client) -> Self {
+    pub fn follow(client: &Client, timeout: Duration) -> Self {
+        let client = client.with_timeout(timeout.min(FETCH_TIMEOUT));
         let (sender, state) = watch::channel(State::default());
         let wanted = Arc::new(Notify::new());
         tokio::spawn(fetch_forever(client, sender, Arc::clone(&wanted)));
@@ -86,15 +86,24 @@ impl Schemas {
     }
 
     pub fn current(&self) -> Option<Arc<Recorded>> {
-        self.state.borrow().recorded.as_ref().map(|(recorded, _)| Arc::clone(recorded))
+        self.state.borrow().recorded.clone()
     }
 
     pub fn check_ready(&self) -> Result<(), Problem> {
+        self.check_reachable()?;
+        self.current().map(drop).ok_or_else(|| unavailable(&self.state.borrow()))
+    }
+
+    /// Fails if no node has answered the last fetch.
+    pub fn check_reachable(&self) -> Result<(), Problem> {
         let state = self.state.borrow();
-        match &state.recorded {
-            Some((_, arrived_at)) if arrived_at.elapsed() <= READY_AGE => Ok(()),
-            _ => Err(unavailable(&state)),
-        }
+        if state.failure.is_some() { Err(unavailable(&state)) } else { Ok(()) }
+    }
+
+    /// Ends when [`Schemas::check_reachable`] fails.
+    pub async fn cut_off(&self) {
+        // It cannot fail, because the task that has the sender never ends.
+        let _ = self.state.clone().wait_for(|it| it.failure.is_some()).await;
     }
 
     /// Waits for a fetch that begins after this call. Concurrent calls share it.
@@ -105,7 +114,7 @@ impl Schemas {
         let is_fresh = timeout_at(deadline, state.wait_for(|it| it.asked_at >= now)).await.is_ok();
         let state = state.borrow();
         match &state.recorded {
-            Some((recorded, _)) if is_fresh && state.failure.is_none() => Ok(Arc::clone(recorded)),
+            Some(recorded) if is_fresh && state.failure.is_none() => Ok(Arc::clone(recorded)),
             _ => Err(unavailable(&state)),
         }
     }
@@ -156,10 +165,9 @@ async fn fetch_forever(client: Client, state: watch::Sender<State>, wanted: Arc<
             state.asked_at = Some(asked_at);
             state.failure = fetched.as_ref().err().map(ToString::to_string);
             if let Ok(schema) = fetched {
-                let earlier = state.recorded.take().map(|(recorded, _)| recorded);
-                let same = earlier.filter(|recorded| recorded.schema == schema);
+                let same = state.recorded.take().filter(|recorded| recorded.schema == schema);
                 let new = || Arc::new(Recorded { schema, openapi: OnceLock::new() });
-                state.recorded = Some((same.unwrap_or_else(new), Instant::now()));
+                state.recorded = Some(same.unwrap_or_else(new));
             }
         });
         sleep(REFRESH_PAUSE).await;

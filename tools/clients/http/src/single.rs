@@ -1,14 +1,15 @@
-//! Commands without a number, and queries. All those of one identity share a session.
+//! Commands with a key instead of a number, and queries. All those of one identity share a session.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate_base::types::Timestamp;
+use quorate_machine::service::Rejection;
 use quorate_sdk::client::file::ClientConfig;
 use quorate_sdk::client::shared::{Client, Operation, Pending, SharedGateway};
 use tokio::time::Instant;
 
-use crate::attempts::{Attempts, Failure, Verdict, decide, finish, unknown_outcome, until};
+use crate::attempts::{Attempts, Failure, Verdict, decide, unknown_outcome};
 use crate::lock;
 use crate::problem::{Kind, Problem};
 
@@ -32,6 +33,15 @@ impl SharedSession {
         client
     }
 
+    pub fn is_open(&self) -> bool {
+        lock(&self.client).is_some()
+    }
+
+    /// Whether its credential can still be read.
+    pub fn is_usable(&self) -> bool {
+        self.config.credential().is_ok()
+    }
+
     pub fn close_if_idle(&self, idle: Duration) {
         lock(&self.client).take_if(|(_, used_at)| used_at.elapsed() >= idle);
     }
@@ -44,6 +54,7 @@ impl SharedSession {
     pub async fn command(
         &self,
         command: &[u8],
+        key: Option<&[u8]>,
         expires: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Verdict, Problem> {
@@ -51,10 +62,17 @@ impl SharedSession {
         loop {
             let client = self.client();
             let client = expires.map(|time| client.with_deadline(time)).unwrap_or(client);
+            let client = key.map(|key| client.with_key(key)).unwrap_or(client);
             match decide(&client, Operation::Command(command.to_vec()), deadline).await {
+                // The engine has applied nothing, and the key is still unused.
+                Ok(Verdict::Rejected(code, payload)) if key.is_some() && is_transient(code) => {
+                    attempts.note(Kind::Limit.because(code.explain(&payload)).into())?;
+                }
                 Ok(verdict) => return Ok(verdict),
                 // Another attempt would be another command.
-                Err(Failure::Unknown) => return Err(unknown_outcome()),
+                Err(Failure::Unknown) if key.is_none() => {
+                    return Err(unknown_outcome().with("action", "reconcile"));
+                }
                 Err(failure) => attempts.note(failure)?,
             }
         }
@@ -69,11 +87,15 @@ impl SharedSession {
             }
         }
     }
+}
 
-    /// Whether the leader refuses the credential. A revocation ends the session, so this sends nothing
-    /// while that is open.
-    pub async fn is_revoked(&self, deadline: Instant) -> bool {
-        let opened = finish(until(&self.client(), deadline).request(Operation::Open)).await;
-        matches!(opened, Err(Failure::Final(problem)) if problem.kind == Kind::Revoked)
-    }
+fn is_transient(code: Rejection) -> bool {
+    matches!(
+        code,
+        Rejection::KEYS_FULL
+            | Rejection::REPLY_SPACE
+            | Rejection::EVENTS_FULL
+            | Rejection::TIMERS_FULL
+            | Rejection::TOO_MANY_PANICS
+    )
 }

@@ -60,6 +60,7 @@ impl Encodings {
                 Shape::Option(inner)
                 | Shape::List(inner)
                 | Shape::Array(_, inner)
+                | Shape::Added(_, inner)
                 | Shape::Since(_, inner) => open.push((&**inner, name)),
                 Shape::Tuple(items) => open.extend(items.iter().map(|item| (item, name))),
                 Shape::Map(key, item) => open.extend([(&**key, None), (&**item, None)]),

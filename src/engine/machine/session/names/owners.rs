@@ -188,7 +188,7 @@ impl Owners {
         credential.and_then(|(identity, id)| self.rows.get(index_key(identity, id))).unwrap_or(0)
     }
 
-    pub(super) fn rows_of(&self, credential: NameOwner) -> u32 {
+    pub(in crate::session) fn rows_of(&self, credential: NameOwner) -> u32 {
         self.marked_count(credential) & !HELD
     }
 

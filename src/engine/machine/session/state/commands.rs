@@ -11,11 +11,12 @@ use super::{Applied, Outcome, State};
 use crate::service::level_scope::LevelScope;
 use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
+use crate::session::keys::Keyed;
 use crate::session::offenders::Client;
 use crate::session::table::OpenSession;
 use crate::session::{Answer, Verdict, command_digest};
 use quorate_base::frame::levels::Capability;
-use quorate_base::frame::payload::{CommandPrefix, batch_items};
+use quorate_base::frame::payload::{CommandPrefix, all_batch_items};
 use quorate_base::frame::run::Items;
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::mutants::{Mutant, Mutants};
@@ -108,7 +109,7 @@ impl<S: Service> State<S> {
             );
         }
         let reach = Reach::new(self.sequence, 0);
-        self.commands(prefix, Kind::Command, bytes, None, reach, other, |_| None)
+        self.commands(prefix, Kind::Command, bytes, None, None, reach, other, |_| None)
     }
 
     #[inline(never)]
@@ -175,6 +176,7 @@ impl<S: Service> State<S> {
             Kind::Command,
             first,
             None,
+            None,
             reach,
             other,
             #[inline(always)]
@@ -212,7 +214,12 @@ impl<S: Service> State<S> {
         other: &mut Outcome,
     ) -> Option<Replied> {
         let reach = Reach::new(self.sequence, 0);
-        let replied = self.commands(prefix, kind, bytes, skip, reach, other, |_| None);
+        let is_batch = kind == Kind::CommandBatch;
+        let keyed =
+            self.key_of(SessionId(prefix.session.get()), if is_batch { bytes } else { &[] });
+        let skip = skip.or(keyed.err());
+        let keyed = keyed.ok().flatten();
+        let replied = self.commands(prefix, kind, bytes, skip, keyed, reach, other, |_| None);
         if let Some((session, ..)) = replied
             && skip == Some(Rejection::SKIPPED)
             && Capability::AutomaticSkips.is_enabled_at(self.feature_level)
@@ -227,7 +234,8 @@ impl<S: Service> State<S> {
         replied
     }
 
-    /// Applies the current entry, and then those within reach, whose commands `fetch` returns.
+    /// Applies the current entry, and then those within reach, whose commands `fetch` returns. `keyed` has
+    /// the key of a batch, and its other items.
     #[inline(always)]
     #[allow(clippy::too_many_arguments)] // it is always inlined
     fn commands<'a>(
@@ -236,6 +244,7 @@ impl<S: Service> State<S> {
         kind: Kind,
         mut bytes: &'a [u8],
         skip: Option<Rejection>,
+        keyed: Option<(Keyed, &[u8])>,
         mut reach: Reach<'_>,
         other: &mut Outcome,
         mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
@@ -277,16 +286,40 @@ impl<S: Service> State<S> {
                     let mut reply = Reply::new(replies.next_place());
                     let result = if let Some(why) = skip {
                         Err(why)
+                    } else if let Some((keyed, _)) = &keyed
+                        && let Some(answered) =
+                            self.keys.answer(keyed, time, &mut reply, spare_bytes)
+                    {
+                        answered
                     } else {
-                        transaction(
+                        let result = transaction(
                             &mut self.service,
                             kind,
-                            bytes,
+                            keyed.map_or(bytes, |(_, commands)| commands),
                             &context,
                             &mut reply,
                             spare_bytes,
                             &mut self.panics.is_in_apply,
-                        )
+                        );
+                        // A refusal by the engine does not use the key up.
+                        if let Some((keyed, _)) = &keyed
+                            && !result.is_err_and(|why| self.schema.is_refusal(why))
+                        {
+                            let answer = result.map_or_else(Answer::Rejected, |()| Answer::Applied);
+                            let length = if result.is_ok() {
+                                reply.length()
+                            } else {
+                                reply.rejection_bytes()
+                            };
+                            self.keys.insert(
+                                keyed,
+                                sequence,
+                                time,
+                                answer,
+                                &reply.written()[..length],
+                            );
+                        }
+                        result
                     };
                     let length;
                     let answer = match result {
@@ -320,7 +353,13 @@ impl<S: Service> State<S> {
                             length = if bytes <= spare_bytes { bytes } else { 0 };
                             let answer = Answer::Rejected(rejection);
                             replies.push_written(client_sequence, sequence, digest, answer, length);
-                            if self.schema.is_refusal(rejection) {
+                            // Like the leader's record of an expiry, these halt no session.
+                            let is_awaited = keyed.is_some()
+                                && matches!(
+                                    rejection,
+                                    Rejection::EXPIRED | Rejection::APPLIED_EARLIER
+                                );
+                            if self.schema.is_refusal(rejection) && !is_awaited {
                                 self.effects.get_mut().keep();
                                 self.reply_bytes = length;
                                 return Break(Stop::Refused(client_sequence, rejection));
@@ -470,7 +509,7 @@ fn apply_batch<S: Service>(
     bytes: &[u8],
     reply: &mut Reply<'_>,
 ) -> Result<(), Rejection> {
-    for command in batch_items(bytes) {
+    for command in all_batch_items(bytes) {
         let command = command.map_err(|_| Rejection::MALFORMED_BATCH)?;
         reply.nested(|inner| service.apply(context, command, inner))?;
     }

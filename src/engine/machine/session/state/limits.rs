@@ -17,7 +17,7 @@ use crate::service::{Capacity, Effects, Service};
 use crate::session::SessionLimits;
 use quorate_base::frame::capacity::{LIMIT_NAMES, LimitId, PerLimit, SERVICE_LIMITS_MAX};
 use quorate_base::frame::versions::ApplyStop;
-use quorate_base::limits::SESSION_NAMES_MAX;
+use quorate_base::limits::{KEYS_DEFAULT, SESSION_NAMES_MAX};
 use quorate_base::mutants::Mutant;
 
 #[derive(Clone, Debug)]
@@ -63,6 +63,7 @@ impl Limits {
                 None if id == LimitId::TIMERS => effects.timers.limit_and_room().0 as u64,
                 None if id == LimitId::EVENTS => effects.outbox.limit_and_room().0 as u64,
                 None if id == LimitId::NAMES => SESSION_NAMES_MAX as u64,
+                None if id == LimitId::KEYS => KEYS_DEFAULT as u64,
                 None => field(&mut sessions, id).map_or(0, |limit| *limit as u64),
             };
         }
@@ -164,6 +165,10 @@ impl<S: Service> State<S> {
             let capacity = Capacity::new(self.limits.label(id), limit as u64, room as u64);
             return Some(capacity.with_used(outbox.waiting()));
         }
+        if id == LimitId::KEYS {
+            let [limit, room, used] = self.keys.capacity();
+            return Some(Capacity::new(id.name(), limit, room).with_used(used));
+        }
         let mut room = self.sessions.room();
         let room = field(&mut room, id).map_or(self.limits.command_room, |room| *room as u64);
         let used = match id {
@@ -177,7 +182,7 @@ impl<S: Service> State<S> {
     }
 
     /// Allocates the room that `configured` returns for each limit's name. The state does not grow
-    /// after this and `reserve_events`, so a core can apply entries to it.
+    /// after this and `reserve_untouched`, so a core can apply entries to it.
     /// `command_bytes_max` is that limit's initial value.
     pub fn fix_room(&mut self, command_bytes_max: usize, configured: impl Fn(&str) -> Option<u64>) {
         self.limits.initial[LimitId::COMMAND_BYTES.index()] = command_bytes_max as u64;
@@ -201,10 +206,11 @@ impl<S: Service> State<S> {
         self.limits.is_room_fixed = true;
     }
 
-    /// Reserves the memory for the room of the event queue, which grows on demand until then. A node
+    /// Reserves the memory for the room of the event queue and the keys, which grow on demand until then. A node
     /// calls this after locking its memory, because that makes all earlier reserves resident.
     #[doc(hidden)]
-    pub fn reserve_events(&mut self) {
+    pub fn reserve_untouched(&mut self) {
+        self.keys.reserve();
         self.effects.get_mut().outbox.reserve();
     }
 
@@ -271,6 +277,8 @@ impl<S: Service> State<S> {
             self.names.reserve(value as usize);
         } else if id == LimitId::EVENTS {
             self.effects.get_mut().outbox.raise_room(value as usize);
+        } else if id == LimitId::KEYS {
+            self.keys.raise_room(value as usize);
         } else if let Some(room) = field(&mut sessions, id) {
             *room = (*room).max(value as usize);
             if self.mutants.has(Mutant::GrowThroughImage) && sessions != self.sessions.room() {
@@ -295,6 +303,8 @@ impl<S: Service> State<S> {
             self.names.set_limit(value as usize);
         } else if id == LimitId::EVENTS {
             self.effects.get_mut().outbox.set_limit(value as usize);
+        } else if id == LimitId::KEYS {
+            self.keys.set_limit(value as usize);
         } else if let Some(limit) = field(&mut sessions, id) {
             *limit = value as usize;
             self.sessions.set_limits(sessions);

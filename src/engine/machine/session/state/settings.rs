@@ -79,6 +79,7 @@ pub(super) fn apply<S: Service>(state: &mut State<S>, payload: &[u8], skip: bool
                 state.expire_commands(expiry);
             }
         }
+        SettingKey::ExpireKeys => state.expire_keys(value),
         SettingKey::FixOperation => {
             if let Some(operation) = Operation::read(payload).filter(|_| !skip) {
                 state.operate_fix_session(&operation);
@@ -115,6 +116,7 @@ const fn first_level(key: SettingKey) -> u64 {
         SettingKey::Takeover => Capability::SessionTakeover.level(),
         SettingKey::StrictOrder => Capability::StrictOrder.level(),
         SettingKey::Expiry => Capability::Deadlines.level(),
+        SettingKey::ExpireKeys => Capability::IdempotencyKeys.level(),
         SettingKey::FixOperation => Capability::FixTerms.level(),
         SettingKey::ReleaseCalls | SettingKey::DropCalls | SettingKey::EndHold => {
             Capability::HeldCalls.level()

@@ -10,8 +10,8 @@ use super::{InvalidSchema, Schema, Shape, Types};
 use crate::service::schema::{
     BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER, SCHEMA_QUERY, Severity, TypeFaults,
 };
-use crate::service::{Rejection, StreamName};
-use crate::typed::{Limit, Machine, Message, UNKNOWN_MESSAGE};
+use crate::service::{MessageKind, Rejection, StreamName};
+use crate::typed::{Limit, MACHINE_ERROR, Machine, Message, UNKNOWN_MESSAGE};
 use quorate_base::limits::SCHEMA_BYTES_MAX;
 
 /// Returns the schema of `M`. The parts that cannot be derived are listed in
@@ -107,6 +107,8 @@ pub(crate) struct Build {
     /// The stored types whose values need no trial decoding.
     pub(crate) trusted: Vec<TypeId>,
     overflow_probe: Option<fn(u8) -> u8>,
+    /// The schema knows the text form of every type.
+    knows_texts: bool,
 }
 
 impl Build {
@@ -126,6 +128,7 @@ impl Build {
         types.schema.query = types.message::<M::Query>("query");
         types.schema.answer = types.message::<M::Answer>("answer");
         types.schema.event = types.message::<M::Event>("event");
+        types.check_added_versions();
         types.schema.limits = M::LIMITS.iter().map(Limit::start).collect();
         Self {
             overflow_probe: M::overflow_probe().filter(|_| !M::WRAPS),
@@ -133,7 +136,21 @@ impl Build {
         }
     }
 
+    /// The JSON that every other program prints for a message, unless the types may have a text form of their own.
+    pub(crate) fn json_of(&self, kind: MessageKind, message: &[u8]) -> Option<String> {
+        let shape = match kind {
+            MessageKind::Reply => &self.schema.reply,
+            MessageKind::Answer => &self.schema.answer,
+            MessageKind::Event => &self.schema.event,
+            MessageKind::Rejection(MACHINE_ERROR) => &self.schema.error,
+            // A type may refuse a request that fits its layout.
+            MessageKind::Command | MessageKind::Query | MessageKind::Rejection(_) => return None,
+        };
+        self.knows_texts.then(|| self.schema.decode(shape, message).ok())?.map(|it| it.to_string())
+    }
+
     fn from_types(types: Types) -> Self {
+        let has_own_text = types.has_found_own_text();
         let mut schema = types.schema;
         if schema.to_json().len() > SCHEMA_BYTES_MAX {
             schema.types.values_mut().for_each(|shape| *shape = Shape::Unknown);
@@ -143,6 +160,7 @@ impl Build {
         let streams = Declared::in_order(types.streams);
         Self {
             json: schema.to_json(),
+            knows_texts: !has_own_text && schema.unchecked.is_empty(),
             schema,
             streams,
             trusted: types.trusted,

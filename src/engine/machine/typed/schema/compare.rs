@@ -17,7 +17,7 @@ impl Schema {
     /// Checks that this build reads everything that a build with the schema `older` can write.
     ///
     /// # Errors
-    /// The first change, other than an added variant, collection, stream, limit, `Since` field or
+    /// The first change, other than an added variant, collection, stream, limit, `Added` or `Since` field, or
     /// `Changed` form.
     pub fn can_read(&self, older: &Self) -> Result<(), SchemaChange> {
         self.difference(older).map_or(Ok(()), |difference| Err(SchemaChange(difference.text)))
@@ -57,6 +57,12 @@ struct Pair<'a> {
     old: &'a Shape,
     new: &'a Shape,
     is_stored: bool,
+}
+
+impl Pair<'_> {
+    fn has_names(&self) -> bool {
+        matches!((self.old, self.new), (Shape::Struct(_), Shape::Struct(_)))
+    }
 }
 
 /// A field of a struct, or of a tuple, which has no names.
@@ -170,7 +176,19 @@ impl<'a> Comparison<'a> {
             | (Shape::List(old), Shape::List(new))
             | (Shape::Queue(old), Shape::Queue(new)) => inner(old, new),
             (Shape::Array(was, old), Shape::Array(now, new)) if was == now => inner(old, new),
-            (Shape::Since(was, old), Shape::Since(now, new)) if was == now => inner(old, new),
+            (Shape::Since(was, old), Shape::Since(now, new))
+            | (Shape::Added(was, old), Shape::Added(now, new))
+                if was == now =>
+            {
+                inner(old, new);
+            }
+            // They differ only in messages.
+            (Shape::Since(was, old), Shape::Added(now, new))
+            | (Shape::Added(was, old), Shape::Since(now, new))
+                if was == now && is_stored =>
+            {
+                inner(old, new);
+            }
             (Shape::Map(old_key, old), Shape::Map(new_key, new)) => {
                 inner(old_key, new_key);
                 inner(old, new);
@@ -184,7 +202,7 @@ impl<'a> Comparison<'a> {
             }
             (Shape::Enum(old), Shape::Enum(new)) => self.variants(pair, old, new)?,
             (Shape::State(old), Shape::State(new)) => self.collections(place, old, new)?,
-            _ => match (self.fields(old, is_stored), self.fields(new, is_stored)) {
+            _ => match (self.fields(old, pair), self.fields(new, pair)) {
                 (Some(old), Some(new)) => self.records(pair, &old, &new)?,
                 (Some(old), None) if old.len() == 1 => self.records(pair, &old, &[(None, new)])?,
                 (None, Some(new)) if new.len() == 1 => self.records(pair, &[(None, old)], &new)?,
@@ -199,7 +217,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// The fields of a struct or tuple that exist in the versions that both builds run.
-    fn fields(&self, shape: &'a Shape, is_stored: bool) -> Option<Vec<Field<'a>>> {
+    fn fields(&self, shape: &'a Shape, pair: &Pair<'a>) -> Option<Vec<Field<'a>>> {
         let mut fields: Vec<_> = match shape {
             Shape::Unit => Vec::new(),
             Shape::Tuple(shapes) => shapes.iter().map(|shape| (None, shape)).collect(),
@@ -207,7 +225,12 @@ impl<'a> Comparison<'a> {
             _ => return None,
         };
         let common = self.old.version.min(self.new.version);
-        fields.retain(|field| !matches!(field.1, Shape::Since(v, _) if is_stored && *v > common));
+        fields.retain(|field| match field.1 {
+            Shape::Since(version, _) => !pair.is_stored || *version <= common,
+            // Otherwise the JSON of the message would get another form.
+            Shape::Added(version, _) => !(pair.is_stored || pair.has_names()) || *version <= common,
+            _ => true,
+        });
         Some(fields)
     }
 
@@ -230,8 +253,8 @@ impl<'a> Comparison<'a> {
         let common = old.len().min(new.len());
         match (old.get(common), new.get(common)) {
             (Some(field), _) => Err(format!("field {} was removed", name(common, field))),
-            (_, Some(field)) if pair.is_stored => Err(format!(
-                "field {} was added; give it the type Since<{}, _> in a new service version",
+            (_, Some(field)) if pair.is_stored || pair.has_names() => Err(format!(
+                "field {} was added; give it the type Added<{}, _> in a new service version",
                 name(common, field),
                 self.old.version.saturating_add(1)
             )),
@@ -322,6 +345,7 @@ fn title(shape: &Shape) -> String {
         Shape::Struct(_) => "a struct".to_owned(),
         Shape::Enum(_) => "an enum".to_owned(),
         Shape::Since(version, _) => format!("Since<{version}, _>"),
+        Shape::Added(version, _) => format!("Added<{version}, _>"),
         Shape::Raw(bytes) => format!("a Raw message of {bytes} bytes"),
         Shape::State(_) => "a struct of collections".to_owned(),
         Shape::Cell(inner, _) => format!("Cell<{}>", title(inner)),

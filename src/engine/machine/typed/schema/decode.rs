@@ -4,11 +4,14 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::{Schema, Shape, printable};
+use crate::typed::added::trailer::{Trailer, Unknown};
 
 /// The deepest nesting of shapes in one message.
 pub(super) const DEPTH_MAX: usize = 128;
 /// The most memory that one decoded message may take, roughly.
 const DECODED_BYTES_MAX: usize = 128 << 20;
+
+const TOO_LONG: &str = "the message is longer than its type";
 
 /// Why bytes are not a message of the given shape.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -23,10 +26,11 @@ impl Schema {
     ///
     /// The result is what `serde_json` gives for derived types. Integers beyond 64 bits become
     /// decimal strings, a `Raw` message a hexadecimal string, and compound map keys JSON text.
-    /// Floats that JSON lacks become `"NaN"`, `"Infinity"` and `"-Infinity"`.
+    /// Floats that JSON lacks become `"NaN"`, `"Infinity"` and `"-Infinity"`. The new form of a `Changed`
+    /// message is `{"@v2": …}`.
     ///
     /// # Errors
-    /// The bytes do not match, contain a value of unknown layout, nest deeper than 128 levels, or
+    /// The bytes do not match, have a field that a later version has added, contain a value of unknown layout, nest deeper than 128 levels, or
     /// would take more than 128 MiB. Neither the schema nor the bytes need to be trusted.
     pub fn decode(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
         self.decode_with(shape, bytes, |_| None)
@@ -40,20 +44,26 @@ impl Schema {
         bytes: &[u8],
         as_text: fn(&[u8]) -> Option<String>,
     ) -> Result<Value, DecodeError> {
-        Decoder { as_text, ..Decoder::new(self, u32::MAX, bytes) }.message(shape)
+        Decoder { as_text, ..Decoder::new(self, bytes) }.message(shape)
     }
 
     /// As [`Schema::decode`], but every integer of a 64-bit or 128-bit type becomes a decimal string,
     /// which JavaScript does not round.
     #[doc(hidden)]
     pub fn decode_quoted(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
-        Decoder { quotes_wide_integers: true, ..Decoder::new(self, u32::MAX, bytes) }.message(shape)
+        Decoder { quotes_wide_integers: true, ..Decoder::new(self, bytes) }.message(shape)
+    }
+
+    /// As [`Schema::decode`], but leaves out the fields that a later version has added.
+    #[doc(hidden)]
+    pub fn decode_known(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
+        Decoder { unknown: Unknown::Skipped, ..Decoder::new(self, bytes) }.message(shape)
     }
 
     /// Decodes the stored value at the start of `bytes`, and advances past it. Snapshots leave out
     /// the fields that a version above `layout` has added.
     pub(super) fn decode_stored(&self, shape: &Shape, layout: u32, bytes: &mut &[u8]) -> Decoded {
-        let mut decoder = Decoder::new(self, layout, bytes);
+        let mut decoder = Decoder { layout: Some(layout), ..Decoder::new(self, bytes) };
         let value = decoder.value(shape, 0).map_err(|reason| printable(&reason))?;
         *bytes = &bytes[bytes.len() - decoder.rest.len()..];
         Ok(value)
@@ -63,22 +73,28 @@ impl Schema {
 /// The error becomes the reason of a [`DecodeError`].
 type Decoded = Result<Value, String>;
 
+#[derive(Clone, Copy)]
 struct Decoder<'a> {
     schema: &'a Schema,
     rest: &'a [u8],
     room: usize,
-    layout: u32,
+    /// That of a stored value. A message has none.
+    layout: Option<u32>,
+    trailer: Trailer<'a>,
+    unknown: Unknown,
     as_text: fn(&[u8]) -> Option<String>,
     quotes_wide_integers: bool,
 }
 
 impl<'a> Decoder<'a> {
-    fn new(schema: &'a Schema, layout: u32, rest: &'a [u8]) -> Self {
+    fn new(schema: &'a Schema, rest: &'a [u8]) -> Self {
         Self {
             schema,
             rest,
             room: DECODED_BYTES_MAX,
-            layout,
+            layout: None,
+            trailer: Trailer::NONE,
+            unknown: Unknown::Refused(u32::MAX),
             as_text: |_| None,
             quotes_wide_integers: false,
         }
@@ -86,13 +102,36 @@ impl<'a> Decoder<'a> {
 
     /// Decodes all the bytes as one value.
     fn message(mut self, shape: &Shape) -> Result<Value, DecodeError> {
-        let length = self.rest.len();
-        let reason = match self.value(shape, 0) {
-            Ok(value) if self.rest.is_empty() => return Ok(value),
-            Ok(_) => "the message is longer than its type".to_owned(),
-            Err(reason) => printable(&reason),
-        };
-        Err(DecodeError { offset: length - self.rest.len(), reason })
+        let start = self;
+        let decoded = self.value(shape, 0).and_then(|value| {
+            if self.rest.is_empty() {
+                return Ok(value);
+            }
+            let trailer = Trailer::new(self.rest, self.unknown).ok_or(TOO_LONG)?;
+            let rest = &start.rest[..start.rest.len() - self.rest.len()];
+            Self { rest, trailer, ..start }.whole(shape, 0)
+        });
+        let offset = start.rest.len() - self.rest.len();
+        decoded.map_err(|reason| DecodeError { offset, reason: printable(&reason) })
+    }
+
+    /// Decodes a value that uses up the bytes and their trailer.
+    fn whole(&mut self, shape: &Shape, depth: usize) -> Decoded {
+        let value = self.value(shape, depth)?;
+        if !self.rest.is_empty() {
+            return Err(TOO_LONG.to_owned());
+        }
+        let unknown = || "it has a field that a later version has added".to_owned();
+        self.trailer.is_understood().then_some(value).ok_or_else(unknown)
+    }
+
+    fn added(&mut self, version: u32, shape: &Shape, depth: usize) -> Decoded {
+        let field = self.trailer.field(version).ok_or("the added fields are malformed")?;
+        let Some((rest, trailer)) = field else { return Ok(Value::Null) };
+        let mut inner = Self { rest, trailer, ..*self };
+        let value = inner.whole(shape, depth);
+        self.room = inner.room;
+        value
     }
 
     fn take<T: Deserialize<'a>>(&mut self) -> Result<T, String> {
@@ -122,14 +161,24 @@ impl<'a> Decoder<'a> {
                 self.spend(key.len())?;
                 if let Some((shape, rest)) = self.schema.new_form(key, self.rest) {
                     self.rest = rest;
-                    return self.value(shape, depth);
+                    let name = self.text(&format!("@v{}", self.schema.changed[key].0))?;
+                    return Ok([(name, self.value(shape, depth)?)].into_iter().collect());
                 }
                 let undefined = || format!("the type {key} is not defined");
                 self.value(self.schema.types.get(key).ok_or_else(undefined)?, depth)
             }
-            Shape::Since(version, _) if *version > self.layout => Ok(Value::Null),
+            Shape::Added(version, inner) if self.layout.is_none() => {
+                self.added(*version, inner, depth)
+            }
+            Shape::Since(version, _) | Shape::Added(version, _)
+                if self.layout.is_some_and(|layout| *version > layout) =>
+            {
+                Ok(Value::Null)
+            }
             Shape::Option(_) if !self.take::<bool>()? => Ok(Value::Null),
-            Shape::Option(inner) | Shape::Since(_, inner) => self.value(inner, depth),
+            Shape::Option(inner) | Shape::Since(_, inner) | Shape::Added(_, inner) => {
+                self.value(inner, depth)
+            }
             Shape::List(item) => {
                 let length = self.take()?;
                 self.items(length, item, depth)

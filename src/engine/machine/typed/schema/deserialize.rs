@@ -18,6 +18,7 @@ use super::decode::DEPTH_MAX;
 use super::equal_keys::{Collection, Pass};
 use super::json::{self, Entries, read};
 use super::printable;
+use crate::typed::added::is_added;
 
 /// Parses one value. The error names the place of what is wrong.
 pub(crate) fn from_json<T: Serialize + DeserializeOwned>(text: &str) -> Result<T, String> {
@@ -127,12 +128,22 @@ impl<'a, 'de> Reader<'a, 'de> {
     }
 
     fn array<V: Visitor<'de>>(self, length: Option<usize>, visitor: V) -> Result<V::Value, Error> {
+        self.items(length, false, visitor)
+    }
+
+    fn items<V: Visitor<'de>>(
+        self,
+        length: Option<usize>,
+        are_fields: bool,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         let mut items = json::array(self.unquoted(), length)?;
         if type_name::<V::Value>().split('<').next().is_some_and(|name| name.ends_with("Set")) {
             items.truncate(self.enter::<V::Value>(items.len())?);
         }
         let count = items.len();
-        let mut items = Items { outer: self.deeper()?, rest: items.into_iter(), index: 0 };
+        let mut items =
+            Items { are_fields, outer: self.deeper()?, rest: items.into_iter(), index: 0 };
         let value = visitor.visit_seq(&mut items)?;
         if items.index < count {
             return Err(format!("expected {} values, found {count}", items.index).into());
@@ -266,7 +277,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
         // An empty list of messages must not become one message whose fields all have defaults.
         let items = self.unquoted().strip_prefix('[');
         if items.is_some_and(|items| fields.is_empty() || items.trim() != "]") {
-            self.array(None, visitor)
+            self.items(None, true, visitor)
         } else {
             self.object(Some(fields), visitor)
         }
@@ -288,6 +299,8 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
 }
 
 struct Items<'a, 'de> {
+    /// They are the fields of a struct, and not the elements of a list.
+    are_fields: bool,
     outer: Reader<'a, 'de>,
     rest: vec::IntoIter<&'a RawValue>,
     index: usize,
@@ -300,7 +313,11 @@ impl<'de> SeqAccess<'de> for Items<'_, 'de> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
-        let Some(item) = self.rest.next() else { return Ok(None) };
+        let Some(item) = self.rest.next() else {
+            // A caller from before a version leaves out its fields.
+            let is_omitted = self.are_fields && is_added::<S::Value>();
+            return is_omitted.then(|| seed.deserialize(self.outer.part("null"))).transpose();
+        };
         let value = seed.deserialize(self.outer.part(item.get()));
         self.index += 1;
         value.map(Some).map_err(|error| error.within(&format!("[{}]", self.index - 1)))

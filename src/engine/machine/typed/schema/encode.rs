@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::decode::DEPTH_MAX;
 use super::json::{self, Entries, Form, expected, parse, read};
 use super::{Member, Schema, Shape, printable};
+use crate::typed::added::trailer;
 use crate::typed::changed::{Prefix, neither_form};
 
 /// Omitted fields make a message longer than its JSON.
@@ -58,13 +59,14 @@ impl Schema {
         let mut encoder = Encoder {
             schema: self,
             bytes: Vec::new(),
+            added: Vec::new(),
             path: String::new(),
             is_in_new_form: false,
             needs_quotes,
         };
-        let result = parse(json).and_then(|json| encoder.value(shape, json, 0));
-        let Encoder { bytes, path, .. } = encoder;
-        result.map(|()| bytes).map_err(|reason| EncodeError {
+        let result = parse(json).and_then(|json| encoder.apart(shape, json, 0));
+        let path = encoder.path;
+        result.map(|parts| parts.concat()).map_err(|reason| EncodeError {
             path: printable(path.strip_prefix('.').unwrap_or(&path)),
             reason: printable(&reason),
         })
@@ -74,6 +76,8 @@ impl Schema {
 struct Encoder<'a> {
     schema: &'a Schema,
     bytes: Vec<u8>,
+    /// The version of each `Added` field so far, with its bytes and its trailer if it is set.
+    added: Vec<(u32, Option<[Vec<u8>; 2]>)>,
     /// The place of the current value. An error leaves it unchanged.
     path: String,
     is_in_new_form: bool,
@@ -85,10 +89,21 @@ type Encoded = Result<(), String>;
 
 impl Encoder<'_> {
     fn put(&mut self, value: &impl Serialize) -> Encoded {
-        if self.bytes.len() > ENCODED_BYTES_MAX {
+        if self.bytes.len() + size_of_val(&*self.added) > ENCODED_BYTES_MAX {
             return Err(format!("the message exceeds {} MiB", ENCODED_BYTES_MAX >> 20));
         }
         postcard::to_io(value, &mut self.bytes).map(drop).map_err(|error| error.to_string())
+    }
+
+    /// Returns the bytes of a value, and its trailer.
+    fn apart(&mut self, shape: &Shape, json: &str, depth: usize) -> Result<[Vec<u8>; 2], String> {
+        let outer_bytes = core::mem::take(&mut self.bytes);
+        let outer_added = core::mem::take(&mut self.added);
+        let encoded = self.value(shape, json, depth);
+        let bytes = core::mem::replace(&mut self.bytes, outer_bytes);
+        let added = core::mem::replace(&mut self.added, outer_added);
+        encoded?;
+        Ok([bytes, trailer_of(&added).map_err(|error| error.to_string())?])
     }
 
     fn at(&mut self, step: fmt::Arguments<'_>, work: impl FnOnce(&mut Self) -> Encoded) -> Encoded {
@@ -117,6 +132,11 @@ impl Encoder<'_> {
             Shape::Option(_) if json == "null" => self.put(&false),
             Shape::Option(inner) => self.put(&true).and_then(|()| self.value(inner, json, depth)),
             Shape::Since(_, inner) => self.value(inner, json, depth),
+            Shape::Added(version, inner) => {
+                let parts = (json != "null").then(|| self.apart(inner, json, depth)).transpose()?;
+                self.added.push((*version, parts));
+                self.put(&())
+            }
             Shape::List(item) => self.array(None, |_| item, json, depth),
             Shape::Array(length, item) => self.array(Some(*length), |_| item, json, depth),
             Shape::Tuple(items) => self.array(Some(items.len()), |at| &items[at], json, depth),
@@ -146,8 +166,10 @@ impl Encoder<'_> {
             Form::New(json) => return self.new_form(prefix, new, json, depth),
         }
         let (start, place) = (self.bytes.len(), self.path.len());
+        let added = self.added.len();
         self.value(old, json, depth).or_else(|reason| {
             self.bytes.truncate(start);
+            self.added.truncate(added);
             let path = self.path.split_off(place);
             self.new_form(prefix, new, json, depth).map_err(|new| {
                 if new == reason && self.path[place..] == path {
@@ -185,7 +207,12 @@ impl Encoder<'_> {
 
     fn fields(&mut self, fields: &[Member], json: &str, depth: usize) -> Encoded {
         if json.starts_with('[') {
-            return self.array(Some(fields.len()), |at| &fields[at].shape, json, depth);
+            // A caller from before a version leaves out its fields.
+            let is_old = |field: &&Member| !matches!(field.shape, Shape::Added(..));
+            let least = fields.iter().take_while(is_old).count();
+            let length = json::array(json, None)?.len().clamp(least, fields.len());
+            self.array(Some(length), |at| &fields[at].shape, json, depth)?;
+            return fields[length..].iter().try_for_each(|it| self.value(&it.shape, "null", depth));
         }
         let mut values = vec![None; fields.len()];
         for (name, value) in read::<Entries<'_>>(json, "an object")?.0 {
@@ -195,9 +222,8 @@ impl Encoder<'_> {
             })?;
         }
         fields.iter().zip(values).try_for_each(|(field, value)| {
-            let is_optional = matches!(field.shape, Shape::Option(_) | Shape::Since(..));
             self.at(format_args!(".{}", field.name), |it| {
-                let value = value.or(is_optional.then_some("null"));
+                let value = value.or(field.is_optional().then_some("null"));
                 it.value(&field.shape, value.ok_or(json::FIELD_MISSING)?, depth)
             })
         })
@@ -271,6 +297,19 @@ impl Encoder<'_> {
         }
         self.put(&value)
     }
+}
+
+fn trailer_of(added: &[(u32, Option<[Vec<u8>; 2]>)]) -> postcard::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let set = added.iter().filter(|(_, parts)| parts.is_some());
+    let Some(newest) = set.map(|(version, _)| *version).max() else { return Ok(bytes) };
+    trailer::write_head(newest, &mut bytes)?;
+    for (version, parts) in added.iter().filter(|(version, _)| *version <= newest) {
+        let lengths = parts.as_ref().map(|parts| parts.each_ref().map(Vec::len));
+        trailer::write_record_head(*version, lengths, &mut bytes)?;
+        bytes.extend(parts.iter().flatten().flatten());
+    }
+    Ok(bytes)
 }
 
 fn find(members: &[Member], name: &str, noun: &str) -> Result<usize, String> {

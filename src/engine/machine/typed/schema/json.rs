@@ -112,7 +112,7 @@ fn whole(json: &str) -> Option<i128> {
 pub(super) fn float<T: FromStr + Copy>(json: &str, finite: fn(T) -> bool) -> Result<T, String> {
     let number = match json.trim_matches('"') {
         word @ ("NaN" | "Infinity" | "-Infinity") => word.parse().ok(),
-        _ => json.parse().ok().filter(|number| finite(*number)),
+        digits => digits.parse().ok().filter(|number| finite(*number)),
     };
     number.ok_or_else(|| expected(&format!("a {}-bit float", 8 * size_of::<T>()), json))
 }

@@ -3,7 +3,7 @@
 //! Where two keywords say the same, it uses the one that more generators understand. So an enum is
 //! an object with exactly one of its properties, and not a `oneOf` of objects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
@@ -39,6 +39,9 @@ impl Schema {
         }
         for (_, shape) in parts {
             writer.add_java_class(shape);
+        }
+        for part in ["reply", "error", "answer", "streams"] {
+            writer.open_structs(&properties[part]);
         }
         // Some generators skip a definition unless a property refers to it directly.
         let types = writer.definitions.keys().map(|name| (name.clone(), reference(name)));
@@ -117,6 +120,23 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// Allows further keys in the structs that a result can contain, because a later version may add fields.
+    fn open_structs(&mut self, result: &Value) {
+        let mut pending = references(result);
+        let mut seen = BTreeSet::new();
+        while let Some(name) = pending.pop() {
+            let Some(definition) = self.definitions.get_mut(&name).filter(|_| seen.insert(name))
+            else {
+                continue;
+            };
+            pending.extend(references(definition));
+            let is_form = definition["required"][0].as_str().is_some_and(|it| it.starts_with("@v"));
+            if definition["required"].is_array() && !is_form {
+                definition.as_object_mut().map(|it| it.shift_remove("additionalProperties"));
+            }
+        }
+    }
+
     /// Refers to `shape`, which gets the name `wanted` unless it has one.
     fn named(&mut self, wanted: &str, shape: &'a Shape) -> Value {
         match shape {
@@ -136,7 +156,12 @@ impl<'a> Writer<'a> {
                 json!({ "required": [tag] }),
             )
         });
-        json!({ "anyOf": [old, new, tagged] })
+        // Only a request may leave out the name of its form.
+        if key.starts_with("command@") || key.starts_with("query@") {
+            json!({ "anyOf": [old, new, tagged] })
+        } else {
+            json!({ "anyOf": [old, tagged] })
+        }
     }
 
     /// `owner` is the name of the definition that contains `shape`.
@@ -152,7 +177,7 @@ impl<'a> Writer<'a> {
                 reference(name)
             }
             Shape::Option(inner) => nullable(self.value(owner, inner)),
-            Shape::Since(_, inner) => self.value(owner, inner),
+            Shape::Since(_, inner) | Shape::Added(_, inner) => self.value(owner, inner),
             Shape::List(item) => json!({ "type": "array", "items": self.value(owner, item) }),
             Shape::Array(length, item) => {
                 array(*length, json!({ "items": self.value(owner, item) }))
@@ -177,8 +202,8 @@ impl<'a> Writer<'a> {
     }
 
     fn fields(&mut self, owner: &str, fields: &'a [Member]) -> Value {
-        let is_required = |it: &&Member| !matches!(it.shape, Shape::Option(_) | Shape::Since(..));
-        let required: Vec<_> = fields.iter().filter(is_required).map(|it| &it.name).collect();
+        let required: Vec<_> =
+            fields.iter().filter(|it| !it.is_optional()).map(|it| &it.name).collect();
         let properties = fields.iter().map(|it| (it.name.clone(), self.value(owner, &it.shape)));
         with(object(properties.collect()), json!({ "required": required }))
     }
@@ -268,6 +293,18 @@ fn nothing() -> Value {
 
 fn reference(name: &str) -> Value {
     json!({ "$ref": format!("#/$defs/{name}") })
+}
+
+/// The names of the definitions that `schema` refers to.
+fn references(schema: &Value) -> Vec<String> {
+    match schema {
+        Value::Array(items) => items.iter().flat_map(references).collect(),
+        Value::Object(keywords) => {
+            let own = keywords.get("$ref").and_then(|it| it.as_str()?.strip_prefix("#/$defs/"));
+            keywords.values().flat_map(references).chain(own.map(str::to_owned)).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn object(properties: Map<String, Value>) -> Value {

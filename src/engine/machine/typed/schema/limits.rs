@@ -7,6 +7,7 @@ use serde::Deserialize;
 use super::streams::RecordedStreams;
 use super::{Schema, Shape};
 use crate::service::schema::RecordedLimits;
+use crate::typed::added::trailer::{Trailer, Unknown};
 use quorate_base::limits::NESTING_MAX;
 
 /// The deepest nesting of shapes. Structs and named types lie between a command's levels.
@@ -46,10 +47,13 @@ impl RecordedLimits for Limits {
     }
 }
 
-/// Finds the first variant in `command` that `schema` lacks. Returns the number of bytes after it.
+/// Finds the first variant in `command` that `schema` lacks. Returns the address after it.
 fn unknown_variant(schema: &Schema, command: &[u8]) -> Option<usize> {
-    let mut scan = Scan { schema, rest: command, found: None };
-    scan.value(&schema.command, 0);
+    let mut scan = Scan { schema, rest: command, trailer: Trailer::NONE, found: None };
+    if scan.value(&schema.command, 0).is_some() && !scan.rest.is_empty() {
+        scan = Scan { rest: command, trailer: Trailer::new(scan.rest, Unknown::Skipped)?, ..scan };
+        scan.value(&schema.command, 0);
+    }
     scan.found
 }
 
@@ -57,6 +61,7 @@ fn unknown_variant(schema: &Schema, command: &[u8]) -> Option<usize> {
 struct Scan<'a> {
     schema: &'a Schema,
     rest: &'a [u8],
+    trailer: Trailer<'a>,
     found: Option<usize>,
 }
 
@@ -80,6 +85,13 @@ impl<'a> Scan<'a> {
             }
             Shape::Option(_) if !self.take::<bool>()? => Some(()),
             Shape::Option(inner) | Shape::Since(_, inner) => self.value(inner, depth),
+            Shape::Added(version, inner) => {
+                let Some((rest, trailer)) = self.trailer.field(*version)? else { return Some(()) };
+                let mut scan = Scan { schema, rest, trailer, found: None };
+                let scanned = scan.value(inner, depth);
+                self.found = scan.found;
+                scanned
+            }
             Shape::List(item) => self.repeat(None, &[&**item], depth),
             Shape::Array(length, item) => self.repeat(Some(*length), &[&**item], depth),
             Shape::Map(key, value) => self.repeat(None, &[&**key, &**value], depth),
@@ -87,7 +99,7 @@ impl<'a> Scan<'a> {
             Shape::Struct(fields) => fields.iter().try_for_each(|it| self.value(&it.shape, depth)),
             Shape::Enum(variants) => {
                 let Some(variant) = variants.get(self.take::<u32>()? as usize) else {
-                    self.found = Some(self.rest.len());
+                    self.found = Some(self.rest.as_ptr().addr());
                     return None;
                 };
                 self.value(&variant.shape, depth)

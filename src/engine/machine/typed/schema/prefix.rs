@@ -35,7 +35,7 @@ impl Schema {
         let next = |at, shape: &Shape| self.read_run(shape, at, depth + 1);
         let fails_within = |bytes: usize| Break(Some(at + bytes));
         match shape {
-            Shape::Unit => Continue(at),
+            Shape::Unit | Shape::Added(..) => Continue(at),
             Shape::U8 | Shape::I8 => Continue(at + 1),
             Shape::F32 => Continue(at + 4),
             Shape::F64 => Continue(at + 8),

@@ -18,6 +18,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
 
 use super::Shape;
+use crate::typed::added::ADDED;
 use crate::typed::since::SINCE;
 
 /// Samples for types that validate their input: a number, a text and a length in bytes.
@@ -77,6 +78,7 @@ pub(super) enum Request {
     Tuple(usize),
     Array(usize),
     Since(u32),
+    Added(u32),
     Struct(Names),
     Enum(Names),
     /// Equal for all names of one field or variant.
@@ -236,7 +238,7 @@ impl Probe<'_> {
         request: Request,
     ) -> Result<(), Stop> {
         let has_known_text = KNOWN_TEXTS.contains(&visitor[1]);
-        let is_known = has_known_text || matches!(request, Request::Since(_));
+        let is_known = has_known_text || matches!(request, Request::Since(_) | Request::Added(_));
         let questions = core::mem::take(self.prober.text_questions.get_mut());
         self.prober.has_own_text |= questions > usize::from(is_known);
         self.prober.known_texts += usize::from(has_known_text && questions > 0);
@@ -442,6 +444,7 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
         self.check_exempt::<V::Value>()?;
         let (name, request) = match name {
             SINCE => ("", Request::Since(length as u32)),
+            ADDED => ("", Request::Added(length as u32)),
             "" if length > 0 && type_name::<V::Value>().starts_with('[') => {
                 ("", Request::Array(length))
             }

@@ -90,6 +90,8 @@ pub enum Shape {
     Type(String),
     /// An optional field that this service version added.
     Since(u32, Box<Shape>),
+    /// The same, but a message has it in its trailer.
+    Added(u32, Box<Shape>),
     /// A `Raw` message of this many bytes.
     Raw(usize),
     /// The collections of a `state!` struct. They are identified by name.
@@ -116,6 +118,11 @@ pub struct Member {
 }
 
 impl Member {
+    /// Whether JSON may leave this field out.
+    pub(super) fn is_optional(&self) -> bool {
+        matches!(self.shape, Shape::Option(_) | Shape::Since(..) | Shape::Added(..))
+    }
+
     pub(super) fn new(name: &str, shape: Shape) -> Self {
         Self { name: name.to_owned(), aliases: Vec::new(), shape }
     }

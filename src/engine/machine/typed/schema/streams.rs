@@ -169,6 +169,7 @@ fn fit<M: Machine, T: Message>(schema: &Schema, pattern: &str) -> Fit {
     let mut types = Types::default();
     M::declare(&mut types);
     let mut types = types.restart("");
+    types.schema.version = *M::VERSIONS.end();
     let shape = types.message::<T>(&format!("stream {pattern}"));
     fit_of_forms(&types.schema, &shape, schema, &schema.streams[pattern])
 }
@@ -199,7 +200,7 @@ fn only(schema: &Schema, shape: &Shape) -> Schema {
     changed.retain(|key, _| key.starts_with("stream"));
     let (used, mut types) = (all_names(schema, shape), schema.types.clone());
     types.retain(|key, _| used.contains(plain(key)) || changed.contains_key(key));
-    Schema { command: shape.clone(), types, changed, ..Schema::default() }
+    Schema { command: shape.clone(), types, changed, version: schema.version, ..Schema::default() }
 }
 
 /// Gives all fields and variants the same name.
@@ -210,6 +211,7 @@ fn without_names(mut schema: Schema) -> Schema {
             Shape::Option(inner)
             | Shape::List(inner)
             | Shape::Array(_, inner)
+            | Shape::Added(_, inner)
             | Shape::Since(_, inner) => pending.push(&mut **inner),
             Shape::Map(key, value) => pending.extend([&mut **key, &mut **value]),
             Shape::Tuple(items) => pending.extend(items),
@@ -268,6 +270,7 @@ fn all_names<'a>(schema: &'a Schema, shape: &'a Shape) -> BTreeSet<&'a str> {
             Shape::Option(inner)
             | Shape::List(inner)
             | Shape::Array(_, inner)
+            | Shape::Added(_, inner)
             | Shape::Since(_, inner) => pending.push(inner),
             Shape::Map(key, value) => pending.extend([&**key, &**value]),
             Shape::Tuple(items) => pending.extend(items),

@@ -43,6 +43,8 @@ pub struct Types {
     doubts: usize,
     /// The keys of the named types without such a place.
     trusted_keys: BTreeSet<String>,
+    /// The highest version of an `Added` field, and its place.
+    newest_added: (u32, String),
 }
 
 impl Types {
@@ -135,6 +137,20 @@ impl Types {
         types.prober.has_own_text = false;
         T::message_shape(&mut types);
         types.prober.has_own_text
+    }
+
+    pub(super) fn has_found_own_text(&self) -> bool {
+        self.prober.has_own_text
+    }
+
+    /// A comparison leaves out the fields of later versions, so a build must run the versions of all its fields.
+    pub(super) fn check_added_versions(&mut self) {
+        let (version, place) = &self.newest_added;
+        if *version > self.schema.version {
+            let text =
+                format!("{place}: version {version} adds this field; include it in VERSIONS");
+            note(&mut self.schema.unreadable, text);
+        }
     }
 
     /// Traces one collection of a `state!` struct.
@@ -333,13 +349,14 @@ impl Walk<'_> {
     /// Whether only serde's own or derived code reads and writes the value at the end of the path.
     /// Such code treats all values alike, so that a sample stands for them.
     fn is_mechanical(&mut self, found: &Found) -> bool {
-        const OURS: [&str; 6] = [
+        const OURS: [&str; 7] = [
             "quorate_machine::fix::session::kill_switch::register::key::Text",
             "quorate_machine::fix::session::outbound::unconfirmed::Bytes",
             "quorate_base::types::",
             "quorate_base::frame::",
             "quorate_machine::service::",
             "quorate_machine::typed::since::",
+            "quorate_machine::typed::added::",
         ];
         let [visitor, value] = found.visitor;
         if self.probe(Mode::Unwrapping).is_none() {
@@ -414,6 +431,7 @@ impl Walk<'_> {
             Request::List => Shape::List(part(0).into()),
             Request::Array(length) => Shape::Array(length, part(0).into()),
             Request::Since(version) => Shape::Since(version, part(0).into()),
+            Request::Added(version) => Shape::Added(version, part(0).into()),
             Request::Map => Shape::Map(part(0).into(), part(1).into()),
             Request::Tuple(length) => Shape::Tuple((0..length).map(part).collect()),
             Request::Struct(names) => {
@@ -443,6 +461,7 @@ impl Walk<'_> {
                 Shape::Unknown
             }
         };
+        self.check_added(&shape, place);
         if self.types.place.starts_with("state")
             && !self.types.caches.contains(rust)
             && has_hidden_field(found, &layouts)
@@ -452,6 +471,21 @@ impl Walk<'_> {
             note(&mut self.types.schema.incomplete, text);
         }
         shape
+    }
+
+    /// JSON may list a struct's fields by position, so a new field must come last.
+    fn check_added(&mut self, shape: &Shape, place: &str) {
+        let version =
+            |shape: &Shape| if let Shape::Added(version, _) = shape { *version } else { 0 };
+        if version(shape) > self.types.newest_added.0 {
+            self.types.newest_added = (version(shape), place.to_owned());
+        }
+        if let Shape::Struct(fields) = shape
+            && !fields.is_sorted_by_key(|field| version(&field.shape))
+        {
+            let why = "put its Added fields after all others, in the order of their versions";
+            note(&mut self.types.schema.unreadable, format!("{place}: {why}"));
+        }
     }
 
     /// Groups the names of fields or variants with their aliases.

@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use crate::lock;
 
@@ -15,6 +16,12 @@ struct Load {
     /// The requests whose bodies have yet to be read.
     bodies: usize,
     changed_at: Instant,
+}
+
+impl Load {
+    fn idle_since(&self) -> Option<Instant> {
+        (self.responses <= self.bodies).then_some(self.changed_at)
+    }
 }
 
 struct Activity {
@@ -52,10 +59,7 @@ impl Connections {
     /// Closes the connection that has been idle the longest. Returns false if none is idle.
     pub(super) fn shed(&self) -> bool {
         let mut open = lock(&self.open);
-        let idle = open.iter().filter_map(|(id, activity)| {
-            let load = lock(&activity.load);
-            (load.responses <= load.bodies).then_some((load.changed_at, *id))
-        });
+        let idle = open.iter().filter_map(|(id, it)| Some((lock(&it.load).idle_since()?, *id)));
         let longest = idle.min().and_then(|(_, id)| open.remove(&id));
         longest.inspect(|activity| activity.shed.notify_one()).is_some()
     }
@@ -76,6 +80,18 @@ impl Connection {
         });
         let ends: [fn(&mut Load); 2] = [|load| load.bodies -= 1, |load| load.responses -= 1];
         ends.map(|end| Unfinished { activity: Arc::clone(&self.activity), end })
+    }
+
+    /// Ends when the connection has been idle for this long.
+    pub(super) async fn idle_for(&self, time: Duration) {
+        loop {
+            let now = Instant::now();
+            let end = lock(&self.activity.load).idle_since().unwrap_or(now) + time;
+            if end <= now {
+                return;
+            }
+            sleep_until(end).await;
+        }
     }
 
     /// Ends when the connection must make room.

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_io::process::open_files;
-use quorate_sdk::security::certificates::WebCertificate;
+use quorate_sdk::security::certificates::{WebCertificate, provider};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 
 use self::connections::Connections;
 use crate::gateway::Gateway;
@@ -32,11 +33,12 @@ pub fn run(options: ServeOptions) -> Result<(), Fatal> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(serve(options))
 }
 
-async fn serve(options: ServeOptions) -> Result<(), Fatal> {
+async fn serve(mut options: ServeOptions) -> Result<(), Fatal> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
     let connections_max = connections_max(options.connections_max);
+    options.connections_max = connections_max;
     let mut tls = options.certificate.as_deref().map(read_certificate).transpose()?;
     let gateway = Gateway::start(options)?;
     let address = gateway.options.listen;
@@ -114,8 +116,15 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
+/// Allows TLS 1.2, because common proxies offer nothing newer to the servers behind them.
 fn read_certificate(path: &Path) -> Result<TlsAcceptor, Fatal> {
-    Ok(WebCertificate::read_valid(path)?.config.into())
+    let read = WebCertificate::read_valid(path)?.config;
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider()))
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::clone(&read.cert_resolver));
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config).into())
 }
 
 fn reread_certificate(options: &ServeOptions) -> Option<TlsAcceptor> {

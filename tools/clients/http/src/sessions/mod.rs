@@ -3,10 +3,10 @@
 //! Each is a named session of the cluster, with a random name. A name starts again at 0 after it was
 //! ended or forgotten, and a repeated first command would then be applied twice. So opening a session
 //! uses up the cluster's number 1, the caller's number n is the cluster's n + 1, and a name at 0 is
-//! a session that does not exist.
+//! a session that does not exist. That first number leases the name, which therefore ends by itself.
 //!
 //! Another gateway may have served the session since the last request. So nothing is refused or
-//! answered from memory: whatever is not simply the next command takes the session over first.
+//! answered from memory: unless the leader serves the held client, the session is taken over first.
 
 mod table;
 
@@ -16,8 +16,9 @@ use std::str::FromStr;
 use quorate_base::types::{ClientSequence, Timestamp};
 use quorate_client::Takeover;
 use quorate_machine::service::Rejection;
+use quorate_machine::service::schema::KEYS_QUERY;
 use quorate_machine::typed::MACHINE_ERROR;
-use quorate_sdk::client::shared::{Client, Operation};
+use quorate_sdk::client::shared::{Client, ClientError, Operation};
 use tokio::time::Instant;
 
 pub use self::table::SessionTable;
@@ -72,12 +73,17 @@ pub struct Command {
 
 pub async fn open(gateway: &Gateway, call: &Call) -> Result<State, Problem> {
     let mut attempts = Attempts::new(call.deadline);
+    let mut has_leases = true;
     loop {
         let mut id = SessionId([0; 16]);
         getrandom::getrandom(&mut id.0).map_err(|error| Kind::Unavailable.because(error))?;
         let lease = call.identity.sessions.lease(id, call.deadline).await?;
-        match Session::new(gateway, call, lease).open().await {
+        match Session::new(gateway, call, lease).open(has_leases).await {
             Ok(incarnation) => return Ok(State { id, next: 1, incarnation }),
+            // The upgrade to feature level 11 is not finalized yet.
+            Err(Failure::Final(problem)) if has_leases && problem.kind == Kind::Unsupported => {
+                has_leases = false;
+            }
             // Nobody knows the id, so no command can follow.
             Err(failure) => attempts.note(failure.harmless())?,
         }
@@ -87,6 +93,9 @@ pub async fn open(gateway: &Gateway, call: &Call) -> Result<State, Problem> {
 pub async fn state(gateway: &Gateway, call: &Call, id: SessionId) -> Result<State, Problem> {
     let lease = call.identity.sessions.lease(id, call.deadline).await?;
     let mut session = Session::new(gateway, call, lease);
+    if let Some(next) = session.confirm_held().await {
+        return Ok(State { id, next, incarnation: session.lease.slot.incarnation });
+    }
     let mut attempts = Attempts::new(call.deadline);
     loop {
         match session.take_over().await {
@@ -180,13 +189,23 @@ impl<'a> Session<'a> {
     }
 
     /// Returns the incarnation.
-    async fn open(&mut self) -> Result<u64, Failure> {
+    async fn open(&mut self, has_leases: bool) -> Result<u64, Failure> {
         let client = self.new_client();
         let mut opening = Opening { identity: self.identity, client: Some(client.clone()) };
         self.claim(&client).await?;
-        // With a past deadline, the command uses up its number and never reaches the service.
-        let expired = client.with_deadline(Timestamp(1));
-        decide(&expired, Operation::Command(Vec::new()), self.deadline).await?;
+        if has_leases {
+            let mut pending = until(&client, self.deadline).lease_name();
+            (&mut pending).await.map_err(|error| match error {
+                ClientError::Rejected(..) => Kind::Limit
+                    .because("the cluster has no room for another session name or idempotency key of this identity")
+                    .into(),
+                error => Failure::of(&error, pending.obstacle(), pending.refusal()),
+            })?;
+        } else {
+            // With a past deadline, the command uses up its number and never reaches the service.
+            let expired = client.with_deadline(Timestamp(1));
+            decide(&expired, Operation::Command(Vec::new()), self.deadline).await?;
+        }
         opening.client = None;
         self.lease.slot.exists = true;
         self.lease.slot.held = Some(Held { client, next: 1 });
@@ -211,6 +230,14 @@ impl<'a> Session<'a> {
 
     fn take_held(&mut self) -> Option<Held> {
         self.lease.slot.held.take().filter(|held| held.client.stop_cause().is_none())
+    }
+
+    /// Returns the next number if the leader still answers the held client. That writes nothing to the log.
+    async fn confirm_held(&mut self) -> Option<u64> {
+        let held = self.take_held()?;
+        let halfway = self.deadline - self.gateway.options.timeout / 2;
+        decide(&held.client, Operation::Query(KEYS_QUERY.to_vec()), halfway).await.ok()?;
+        Some(self.lease.slot.held.insert(held).next)
     }
 
     async fn end(&mut self) -> Result<(), Failure> {

@@ -7,14 +7,15 @@ use quorate_subscription::position::StreamPosition;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::subscription::Received;
+use super::taps::Received;
 use crate::gateway::Gateway;
 use crate::problem::Problem;
 use crate::schemas::Recorded;
 
+// No blank line follows these. Some readers would take it for an event without an id, and forget their position.
 /// Makes a browser reconnect after one second.
-pub(super) const OPENING: Bytes = Bytes::from_static(b"retry: 1000\n\n");
-pub(super) const COMMENT: Bytes = Bytes::from_static(b": waiting\n\n");
+pub(super) const OPENING: Bytes = Bytes::from_static(b"retry: 1000\n");
+pub(super) const COMMENT: Bytes = Bytes::from_static(b": waiting\n");
 /// A stream whose messages have no type asks for a newer schema no more often than this.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,8 +49,18 @@ impl Event {
     }
 }
 
-pub(super) fn problem(problem: Problem) -> Bytes {
-    format!("event: problem\ndata: {}\n\n", problem.into_json()).into()
+pub(super) fn problem(problem: Problem, last: Option<StreamPosition>) -> Bytes {
+    notice("problem", &problem.into_json(), last)
+}
+
+pub(super) fn heartbeat(last: Option<StreamPosition>) -> Bytes {
+    notice("heartbeat", "{}", last)
+}
+
+/// An event that leaves the caller at its position.
+fn notice(kind: &str, data: &str, last: Option<StreamPosition>) -> Bytes {
+    let id = last.map(|position| format!("id: {position}\n")).unwrap_or_default();
+    format!("event: {kind}\n{id}data: {data}\n\n").into()
 }
 
 /// Turns the messages of one subscription into events.
@@ -82,7 +93,7 @@ impl Renderer {
         events
     }
 
-    /// Waits out an outage, as the subscription does.
+    /// Waits out an outage.
     async fn refresh(&mut self, gateway: &Gateway) -> std::sync::Arc<Recorded> {
         loop {
             let deadline = Instant::now() + gateway.options.timeout;

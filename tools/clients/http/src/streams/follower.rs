@@ -3,11 +3,14 @@
 //! Each caller first logs in by itself, so the cluster checks its credential and its position.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::body::Bytes;
+use quorate_sdk::config::nearest;
+use quorate_subscription::history::Start;
 use quorate_subscription::position::StreamPosition;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::Cursor;
@@ -18,8 +21,11 @@ use crate::gateway::Gateway;
 use crate::identity::Identity;
 use crate::problem::{Kind, Problem};
 
-/// Part of a response's body, or the problem that ends it.
-pub(super) type Chunk = Result<Bytes, Problem>;
+/// A start that no node has accepted after this long may be beyond the stream's end.
+const END_CHECK_DELAY: Duration = Duration::from_secs(1);
+
+/// Some events as one, or the problem that ends the stream.
+pub(super) type Chunk = Result<Event, Problem>;
 
 pub(super) struct Follower<'a> {
     pub(super) gateway: &'a Arc<Gateway>,
@@ -38,132 +44,148 @@ impl Follower<'_> {
             let is_private = self.cursor.stream().is_private();
             let _counted = (!is_private).then(|| self.identity.shared_readers.count());
             while let Some(events) = reader.next_events().await {
-                if is_private {
-                    self.check_credential()?;
-                }
                 self.send(&events).await;
             }
         }
     }
 
-    /// A private stream is shared only among the callers of its owner.
-    fn may_share(&self) -> bool {
-        let stream = self.cursor.stream();
-        !stream.is_private() || stream.owner().is_some_and(|it| Some(it) == self.identity.name)
-    }
-
-    fn join(&self, position: &StreamPosition) -> Option<Reader> {
-        self.may_share().then(|| self.gateway.shared_streams.join(position))?
-    }
-
     /// For a stream that it may not share, it returns only with a problem.
     async fn reach_ring(&mut self) -> Result<Reader, Problem> {
-        let limit = match self.identity.subscriptions.try_take() {
-            Ok(quota) => return self.read_alone(quota).await,
-            Err(limit) => limit,
+        let mut awaited = None;
+        loop {
+            let (subscription, position) = self.log_in().await?;
+            self.start(&subscription, position).await?;
+            let subscription = match self.share(subscription, &position) {
+                Ok(reader) => return Ok(reader),
+                Err(subscription) => subscription,
+            };
+            let limit = match awaited.take().map_or_else(|| self.identity.histories.try_take(), Ok)
+            {
+                Ok(_quota) => return self.read_alone(subscription).await,
+                Err(limit) => limit,
+            };
+            drop(subscription);
+            // When many callers reconnect at once, each needs a subscription for only a few messages.
+            let quota = timeout(self.gateway.options.timeout, self.identity.histories.take()).await;
+            awaited = Some(quota.map_err(|_| limit)?);
+        }
+    }
+
+    async fn log_in(&self) -> Result<(Box<Subscription>, StreamPosition), Problem> {
+        let turn = timeout(self.gateway.options.timeout, self.identity.logins.take()).await;
+        let _turn = turn.map_err(|_| {
+            Kind::Unavailable.because("no node has accepted the identity's earlier streams")
+        })?;
+        let mut subscription =
+            Box::new(Subscription::open(self.gateway, self.identity, self.cursor)?);
+        let position = tokio::select! {
+            position = subscription.log_in() => position?,
+            Err(problem) = self.check_end() => return Err(problem),
         };
-        // Callers that are far behind must not keep out those that only need a login.
-        let position = self.log_in_briefly().await?;
-        let reader = self.join(&position);
-        self.start(position).await;
-        if let Some(reader) = reader {
+        Ok((subscription, position))
+    }
+
+    /// A node cannot tell a start beyond the end from its own lag, and refuses both alike.
+    async fn check_end(&self) -> Result<(), Problem> {
+        let (Cursor::Number(stream, number) | Cursor::Unfixed(stream, Start::At(number))) =
+            self.cursor
+        else {
+            return pending().await;
+        };
+        sleep(END_CHECK_DELAY).await;
+        let end = Cursor::Unfixed(stream, Start::New);
+        let mut subscription = Subscription::open(self.gateway, self.identity, end)?;
+        subscription.log_in().await?;
+        match subscription.last_at_login() {
+            Some(last) if number - 1 > last => Err(Kind::Invalid.because(format!(
+                "start: the stream's next message is number {}, so it cannot start at {number}",
+                last + 1
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Joins the stream's ring, or hands the subscription to a new one. Otherwise it returns the subscription.
+    fn share(
+        &self,
+        subscription: Box<Subscription>,
+        position: &StreamPosition,
+    ) -> Result<Reader, Box<Subscription>> {
+        let stream = position.stream;
+        // A private stream is shared only among the callers of its owner.
+        if stream.is_private() && stream.owner().is_none_or(|it| Some(it) != self.identity.name) {
+            return Err(subscription);
+        }
+        let shared = &self.gateway.shared_streams;
+        let quota = (!stream.is_private()).then(|| self.identity.rings.try_take()).transpose();
+        if let Ok(quota) = quota
+            && subscription.last_at_login().is_some_and(|last| position.number >= last)
+            && let Some((reader, writer)) = shared.create(position)
+        {
+            tokio::spawn(writer.run(Arc::clone(self.gateway), subscription, quota));
             return Ok(reader);
         }
-        // When many callers reconnect at once, each needs a subscription for only a few messages.
-        match timeout(self.gateway.options.timeout, self.identity.subscriptions.take()).await {
-            Ok(quota) => self.read_alone(quota).await,
-            Err(_) => self.join(&position).ok_or(limit),
-        }
+        shared.join(position).ok_or(subscription)
     }
 
-    /// During an outage, it lets others try after each timeout.
-    async fn log_in_briefly(&self) -> Result<StreamPosition, Problem> {
-        loop {
-            // Each refused login takes the whole timeout, so a long queue must not try one by one.
-            let overdue = async {
-                sleep(self.gateway.options.timeout).await;
-                self.identity.login_refused.notified().await;
-            };
-            let _turn = tokio::select! {
-                turn = self.identity.logins.take() => turn,
-                () = overdue => {
-                    return Err(Kind::Unavailable.because("the nodes refuse the identity's earlier streams"));
-                }
-            };
-            let login = self.subscribe()?.log_in().await;
-            if login.as_ref().is_err_and(|problem| problem.kind == Kind::Unavailable) {
-                self.identity.login_refused.notify_waiters();
-            }
-            if let Some(position) = login? {
-                return Ok(position);
-            }
-        }
-    }
-
-    async fn read_alone(&mut self, quota: OwnedSemaphorePermit) -> Result<Reader, Problem> {
-        let mut subscription = self.subscribe()?;
-        let mut position = loop {
-            if let Some(position) = subscription.log_in().await? {
-                break position;
-            }
-        };
-        self.start(position).await;
-        let shared = &self.gateway.shared_streams;
+    async fn read_alone(&mut self, mut subscription: Box<Subscription>) -> Result<Reader, Problem> {
         let mut renderer = Renderer::default();
         loop {
-            if self.may_share() {
-                if subscription.is_caught_up()
-                    && let Some((reader, writer)) = shared.create(&position)
-                {
-                    tokio::spawn(writer.run(Arc::clone(self.gateway), subscription, quota));
-                    return Ok(reader);
-                }
-                if let Some(reader) = shared.join(&position) {
-                    return Ok(reader);
-                }
-            }
             let batch = subscription.next_batch().await?;
-            position = batch.last().map_or(position, |last| last.position);
             let events = renderer.render(self.gateway, &batch).await;
-            self.check_credential()?;
             self.send(&events).await;
+            if let Some(last) = batch.last() {
+                subscription = match self.share(subscription, &last.position) {
+                    Ok(reader) => return Ok(reader),
+                    Err(subscription) => subscription,
+                };
+            }
         }
-    }
-
-    fn subscribe(&self) -> Result<Subscription, Problem> {
-        self.check_credential()?;
-        Subscription::open(self.gateway, self.identity, &self.cursor)
-    }
-
-    /// A subscriber logs in with whatever its credential file holds by then.
-    fn check_credential(&self) -> Result<(), Problem> {
-        self.gateway.directory.recheck(self.identity);
-        if self.identity.is_withdrawn() { Err(withdrawn()) } else { Ok(()) }
     }
 
     /// Sends the start event, once. A caller's own position is kept, because its fingerprint lets the
     /// cluster check what the caller has read.
-    async fn start(&mut self, fixed: StreamPosition) {
+    async fn start(
+        &mut self,
+        subscription: &Subscription,
+        fixed: StreamPosition,
+    ) -> Result<(), Problem> {
         if !std::mem::replace(&mut self.has_started, true) {
+            if subscription.last_at_login() == Some(0) {
+                self.check_name()?;
+            }
             let position = if let Cursor::After(own) = self.cursor { own } else { fixed };
             self.send(&[Event::start(position)]).await;
+        }
+        Ok(())
+    }
+
+    /// For an empty stream. A service may publish on streams that it does not declare, so only a likely typo is refused.
+    fn check_name(&self) -> Result<(), Problem> {
+        let stream = self.cursor.stream();
+        let recorded = self.gateway.schemas.current();
+        let Some(schema) = recorded.as_ref().and_then(|it| it.schema.as_ref()) else {
+            return Ok(());
+        };
+        let declared = schema.streams.keys().map(String::as_str);
+        match nearest(stream.as_str(), declared) {
+            Some(meant) if !stream.is_private() && schema.stream(stream.as_str()).is_none() => {
+                Err(Kind::NoStream.because(format!(
+                    "the service neither declares nor has published on {stream}; did you mean {meant}?"
+                )))
+            }
+            _ => Ok(()),
         }
     }
 
     async fn send(&mut self, events: &[Event]) {
-        let (text, last) = match events {
-            [] => return,
-            [only] => (only.text.clone(), only),
-            [.., last] => {
-                (events.iter().map(|it| &*it.text).collect::<Vec<_>>().concat().into(), last)
-            }
+        let Some(last) = events.last() else { return };
+        let text = match events {
+            [only] => only.text.clone(),
+            _ => events.iter().map(|it| &*it.text).collect::<Vec<_>>().concat().into(),
         };
         self.cursor = Cursor::After(last.position);
         // If the caller has gone, this task is about to be cancelled.
-        let _ = self.output.send(Ok(text)).await;
+        let _ = self.output.send(Ok(Event { position: last.position, text })).await;
     }
-}
-
-pub(super) fn withdrawn() -> Problem {
-    Kind::Revoked.because("the credential was revoked or replaced, or its file was removed")
 }

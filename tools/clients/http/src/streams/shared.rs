@@ -77,8 +77,8 @@ impl Writer {
     pub(super) async fn run(
         self,
         gateway: Arc<Gateway>,
-        subscription: Subscription,
-        _quota: OwnedSemaphorePermit,
+        subscription: Box<Subscription>,
+        _quota: Option<OwnedSemaphorePermit>,
     ) {
         tokio::select! {
             () = self.ring.closed() => {}
@@ -89,7 +89,7 @@ impl Writer {
         self.ring.send_modify(|ring| ring.is_closed = true);
     }
 
-    async fn fill(&self, gateway: &Gateway, mut subscription: Subscription) {
+    async fn fill(&self, gateway: &Gateway, mut subscription: Box<Subscription>) {
         let mut renderer = Renderer::default();
         while let Ok(batch) = subscription.next_batch().await
             && batch.iter().all(|received| received.position.generation == self.key.1)

@@ -66,10 +66,13 @@ class Batch:
 
         It may block to fetch the schema, and then raises UnavailableError if no node answers.
         """
+        return self._json(is_quoted=False)
+
+    def _json(self, is_quoted: bool) -> list[bytes | None]:
         if not self._records:
             return []
         native = _native.MessageBatch(_native.Bytes.of(self._records).data, len(self), _native.Bytes.of(self._data))
-        return self._schema._decode_batch(native, self.streams)
+        return self._schema._decode_batch(native, self.streams, is_quoted)
 
     def _column(self, field: str) -> list[int]:
         first = getattr(_native.BatchMessage, field).offset // 8

@@ -216,6 +216,7 @@ SIGNATURES: dict[str, list[Any]] = {
     "schema_new": [Bytes, _NEW],
     "schema_encode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
     "schema_decode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
+    "schema_decode_batch_quoted": [c_void_p, POINTER(MessageBatch), c_void_p, c_size_t, POINTER(c_size_t)],
     "schema_decode_batch": [c_void_p, POINTER(MessageBatch), c_void_p, c_size_t, POINTER(c_size_t)],
     "notifier_new": [_NEW],
     "notifier_descriptor": [c_void_p, POINTER(c_int)],

@@ -80,8 +80,8 @@ class Schema:
                 # The service may have been upgraded.
                 handle, is_fresh = self._fetch(), True
 
-    def _decode_batch(self, batch: _native.MessageBatch, streams: list[str]) -> list[bytes | None]:
-        lines = self._lines(batch)
+    def _decode_batch(self, batch: _native.MessageBatch, streams: list[str], is_quoted: bool) -> list[bytes | None]:
+        lines = self._lines(batch, is_quoted)
         if all(lines):
             self._typed.update(streams)
             return lines
@@ -92,7 +92,7 @@ class Schema:
             return lines
         # The service may have been upgraded.
         self._refresh()
-        lines = self._lines(batch)
+        lines = self._lines(batch, is_quoted)
         if not self._untyped:
             self._untyped_until = time.monotonic() + _UNTYPED_S
         self._untyped.update(stream for stream, line in zip(streams, lines, strict=True) if not line)
@@ -109,13 +109,14 @@ class Schema:
         self._handle = handle
         return set(json.loads(reply.partition(b"\n")[2]).get("streams", ()))
 
-    def _lines(self, batch: _native.MessageBatch) -> list[bytes | None]:
+    def _lines(self, batch: _native.MessageBatch, is_quoted: bool) -> list[bytes | None]:
         if (handle := self._handle) is None:
             return [None] * int(batch.count)
+        decode = lib.quorate_schema_decode_batch_quoted if is_quoted else lib.quorate_schema_decode_batch
         length = ctypes.c_size_t(min(2 * self._line_bytes * batch.count, _FIRST_BUFFER_BYTES_MAX))
         while True:
             buffer = (ctypes.c_char * length.value)()
-            if (status := lib.quorate_schema_decode_batch(handle, batch, buffer, len(buffer), length)) != Status.TOO_LONG:
+            if (status := decode(handle, batch, buffer, len(buffer), length)) != Status.TOO_LONG:
                 check(status)
                 self._line_bytes = length.value // batch.count
                 return [line or None for line in ctypes.string_at(buffer, length.value - 1).split(b"\n")]

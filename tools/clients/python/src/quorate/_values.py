@@ -148,9 +148,9 @@ class _Converter:
             [(kind, contents)] = shape.items()
             if kind == "type" and contents in self._schema.get("changed", ()):
                 return "changed", (self._schema["types"][contents], *self._schema["changed"][contents][:2])
-            if kind not in ("type", "option", "since"):
+            if kind not in ("type", "option", "since", "added"):
                 return kind, contents
-            shape = self._schema["types"].get(contents) if kind == "type" else contents[1] if kind == "since" else contents
+            shape = self._schema["types"].get(contents) if kind == "type" else contents if kind == "option" else contents[1]
         return None, None
 
     def _value(self, value: Any, shape: Any) -> Any:

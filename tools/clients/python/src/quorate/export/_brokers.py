@@ -123,10 +123,10 @@ class Brokers:
                 raise _timed_out(self._answer_s)
             time.sleep(_POLL_S)
 
-    def setting(self, topic: str, name: str) -> str:
+    def settings(self, topic: str) -> dict[str, str]:
         resource = ConfigResource("topic", topic)
         answers = self._admin.describe_configs([resource], request_timeout=self._answer_s)
-        return str(self._result(answers[resource])[name].value)
+        return {name: str(entry.value) for name, entry in self._result(answers[resource]).items()}
 
     def start(self, topic: str) -> int:
         """The oldest offset that retention has left."""
@@ -208,12 +208,12 @@ class Brokers:
         if (first := next(records, None)) is None:
             return False
         produce = self._producer.produce
-        key, value, headers = first
+        key, value, headers, time_ms = first
         for following in records:
             # The library is slow to parse named arguments.
-            produce(topic, value, key, 0, None, None, 0, headers)
-            key, value, headers = following
-        produce(topic, value, key, 0, on_delivery=note, headers=headers)
+            produce(topic, value, key, 0, None, None, time_ms, headers)
+            key, value, headers, time_ms = following
+        produce(topic, value, key, 0, on_delivery=note, timestamp=time_ms, headers=headers)
         return True
 
     def _describe(self, topic: str) -> Any:

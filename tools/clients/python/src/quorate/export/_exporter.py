@@ -91,7 +91,7 @@ class Exporter:
             while True:
                 if batch.position is not None:
                     self._check_complete(progress.position, batch, repair)
-                    values = self._decoder.values(batch, sink.wording)
+                    values = self._decoder.values(batch, sink)
                     if not sink.append(progress, batch.position, batch, values, repair):
                         return False
                     subscription.commit(overall_number(batch.position))

@@ -44,13 +44,21 @@ _COMPACTED = {"cleanup.policy": "compact"}
 # Compaction spares the newest segment, which by default covers a week. Some hosted brokers refuse this setting.
 _HOURLY_SEGMENTS = {"segment.ms": "3600000"}
 _LANDMARK_ROWS = 4096
-_UNUSED = Stored(Progress(Source("", ""), 0, None), None)
+_UNUSED = Stored(Progress(Source("", ""), 0, None), None, quotes_integers=True)
 # It is only written to be aborted. A compacted topic needs a key.
-_VOID: Record = ("void", None, {})
+_VOID: Record = ("void", None, {}, 0)
+# The settings that limit how old a record's timestamp may be, and how far ahead. Retention counts from the timestamp.
+_AGE_LIMITS = ("message.timestamp.before.max.ms", "message.timestamp.difference.max.ms", "retention.ms")
+_LEAD_LIMITS = ("message.timestamp.after.max.ms", "message.timestamp.difference.max.ms")
+
+
+def _margin_ms(settings: dict[str, str], names: Iterable[str]) -> int:
+    """Half of the tightest limit, which leaves room for delays and for the brokers' clocks."""
+    return min((int(settings[name]) for name in names if settings.get(name, "").isdigit()), default=2**63) // 2
 
 
 def _progress_record(stored: Stored) -> Record:
-    return _records.PROGRESS_KEY, _records.encode_progress(stored), {}
+    return _records.PROGRESS_KEY, _records.encode_progress(stored), {}, 0
 
 
 class Kafka:
@@ -93,6 +101,9 @@ class _Topic:
         self._progress_topic = f"{topic}.progress"
         self._sets_aside = sets_aside
         self._record_bytes_max = 0
+        self._age_max_ms = 0
+        self._lead_max_ms = 0
+        self.quotes_integers = True
         self._topic_id = ""
         # The topic's last record, and the lowest offset that the next one can get unless the topic loses records.
         self._tail: Tail | None = None
@@ -144,10 +155,14 @@ class _Topic:
 
     def claim(self, source: Source, opened: Progress, own: int | None) -> Progress | None:
         self._record_bytes_max = self._current_bytes_max()
+        settings = self._brokers.settings(self._topic)
+        self._age_max_ms = _margin_ms(settings, _AGE_LIMITS)
+        self._lead_max_ms = _margin_ms(settings, _LEAD_LIMITS)
         self._brokers.fence(f"quorate-export.{self._topic}", self._record_bytes_max)
         # Only now has the previous producer's last transaction ended for certain.
         self._abort_hanging_transactions()
         stored = next(self._history(IsolationLevel.READ_UNCOMMITTED), _UNUSED)
+        self.quotes_integers = stored.quotes_integers
         found = stored.progress
         if found.exporter != own:
             if own is not None and found.exporter > own:
@@ -174,7 +189,9 @@ class _Topic:
                 f"{refusals[0]}\nraise that setting, or run again with --set-aside, which writes a record without the value"
             )
         notices = list(_records.notices(repair))
-        records = itertools.chain(notices, _records.messages(batch, values, too_large))
+        now_ms = time.time_ns() // 1_000_000
+        times_ms = range(now_ms - self._age_max_ms, now_ms + self._lead_max_ms)
+        records = itertools.chain(notices, _records.messages(batch, values, too_large, times_ms))
         mark = _records.last_mark(repair, batch)
         if not self._commit(records, len(notices) + len(batch), mark, before._replace(position=position)):
             return False
@@ -242,7 +259,7 @@ class _Topic:
     def _position_of_empty_topic(self, stored: Stored) -> str | None:
         """The position before the records that the topic has lost. Expired and deleted ones do not count."""
         start = self._brokers.start(self._topic)
-        for progress, tail in itertools.chain([stored], self._history(IsolationLevel.READ_COMMITTED)):
+        for progress, tail, _ in itertools.chain([stored], self._history(IsolationLevel.READ_COMMITTED)):
             if tail is None or tail.topic_id != self._topic_id or tail.offset < start:
                 return progress.position
         raise RefusedError(
@@ -278,7 +295,7 @@ class _Topic:
         tail = self._tail if mark is None else Tail(self._topic_id, expected, mark)
         # With the progress first, one request adds both topics to the transaction.
         offsets = self._brokers.write(
-            {self._progress_topic: [_progress_record(Stored(progress, tail))], self._topic: records}
+            {self._progress_topic: [_progress_record(Stored(progress, tail, self.quotes_integers))], self._topic: records}
         )
         # Kafka accepts a transaction only after it has written the commit marker of the previous one.
         reached = offsets[self._topic] if count else self._brokers.end(self._topic, IsolationLevel.READ_UNCOMMITTED) - 1
@@ -293,13 +310,13 @@ class _Topic:
         return True
 
     def _check_policy(self, topic: str, expected: str, at_risk: str) -> None:
-        if (policy := self._brokers.setting(topic, "cleanup.policy")) != expected:
+        if (policy := self._brokers.settings(topic)["cleanup.policy"]) != expected:
             raise RefusedError(
                 f"topic {topic} has cleanup.policy={policy}, so Kafka could delete {at_risk}\nset it to {expected}"
             )
 
     def _current_bytes_max(self) -> int:
-        return int(self._brokers.setting(self._topic, "max.message.bytes"))
+        return int(self._brokers.settings(self._topic)["max.message.bytes"])
 
     def _refusal(self, batch: Batch, index: int, size: int) -> str:
         return (

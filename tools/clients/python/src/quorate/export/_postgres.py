@@ -62,6 +62,7 @@ class _Schema:
         self._tables = tables
         self._answer_s = answer_s
         self.name = tables.name
+        self.quotes_integers = False
         self.wording = Wording(
             flag="--schema",
             messages=f"{self.name}.messages",

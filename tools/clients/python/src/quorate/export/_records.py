@@ -14,13 +14,14 @@ from ._sink import Progress, Repair, Row, Source
 PROGRESS_KEY = "progress"
 # More than a record's key, headers and framing take, with the header of its batch.
 OVERHEAD_BYTES = 512
-_VERSION = 1
+# In a topic of version 2, integers of 64 bits are strings. A topic keeps the version with which it began.
+_VERSIONS = {False: 1, True: 2}
 _CHECKSUM = b"%08x"
 _MESSAGE_KINDS = (b"json", b"bytes", b"refused")
 
 Headers = dict[str, str | bytes | None]
-# The key, the value and the headers.
-Record = tuple[str | None, bytes | None, Headers]
+# The key, the value, the headers, and the timestamp in milliseconds. The timestamp 0 stands for the present.
+Record = tuple[str | None, bytes | None, Headers, int]
 
 
 class Mark(NamedTuple):
@@ -44,6 +45,7 @@ class Stored(NamedTuple):
 
     progress: Progress
     tail: Tail | None
+    quotes_integers: bool
 
 
 def checksum(data: bytes) -> bytes:
@@ -61,16 +63,21 @@ def contents(batch: Batch, values: list[bytes | None]) -> list[bytes]:
     return [data if value is None else value for data, value in zip(batch.data, values, strict=True)]
 
 
-def messages(batch: Batch, values: list[bytes | None], refused: Iterable[int]) -> Iterator[Record]:
-    """Makes the records on demand, so that the first are on their way meanwhile. Those at `refused` get no value."""
+def messages(batch: Batch, values: list[bytes | None], refused: Iterable[int], times_ms: range) -> Iterator[Record]:
+    """Makes the records on demand, so that the first are on their way meanwhile.
+
+    Those at `refused` get no value. A record has its entry's time if that is in `times_ms`.
+    """
     kinds = [b"bytes" if value is None else b"json" for value in values]
     sent: list[bytes | None] = [*contents(batch, values)]
     for index in refused:
         kinds[index] = b"refused"
         sent[index] = None
     numbers = [_texts(b"%d", it) for it in (batch.overall_numbers, batch.numbers, batch.sequences, batch.timestamps_ns)]
-    columns = zip(batch.streams, sent, kinds, *numbers, _texts(_CHECKSUM, map(zlib.crc32, batch.data)), strict=True)
-    for stream, value, kind, overall_number, number, entry, timestamp_ns, crc32 in columns:
+    checksums = _texts(_CHECKSUM, map(zlib.crc32, batch.data))
+    times = [ms if (ms := ns // 1_000_000) in times_ms else 0 for ns in batch.timestamps_ns]
+    columns = zip(batch.streams, sent, kinds, times, *numbers, checksums, strict=True)
+    for stream, value, kind, time_ms, overall_number, number, entry, timestamp_ns, crc32 in columns:
         headers: Headers = {
             "kind": kind,
             "overall_number": overall_number,
@@ -79,7 +86,7 @@ def messages(batch: Batch, values: list[bytes | None], refused: Iterable[int]) -
             "timestamp_ns": timestamp_ns,
             "crc32": crc32,
         }
-        yield stream, value, headers
+        yield stream, value, headers, time_ms
 
 
 def notices(repair: Repair) -> Iterator[Record]:
@@ -92,7 +99,7 @@ def notices(repair: Repair) -> Iterator[Record]:
 
 def _notice(kind: str, **numbers: int) -> Record:
     headers: Headers = {"kind": kind, **{name: str(number) for name, number in numbers.items()}}
-    return None, json.dumps({"kind": kind, **numbers}).encode(), headers
+    return None, json.dumps({"kind": kind, **numbers}).encode(), headers, 0
 
 
 def parse(record: Message) -> Row | int | None:
@@ -134,7 +141,8 @@ def _headers(record: Message) -> dict[str, bytes]:
 
 def encode_progress(stored: Stored) -> bytes:
     progress = stored.progress
-    fields = {"version": _VERSION, **progress.source._asdict(), "exporter": progress.exporter, "position": progress.position}
+    version = _VERSIONS[stored.quotes_integers]
+    fields = {"version": version, **progress.source._asdict(), "exporter": progress.exporter, "position": progress.position}
     if tail := stored.tail:
         fields["tail"] = {"topic_id": tail.topic_id, "offset": tail.offset, **tail.mark._asdict()}
     return json.dumps(fields).encode()
@@ -153,11 +161,12 @@ def decode_progress(value: bytes | None) -> Stored | None:
             "identity": str(identity),
             "exporter": int(exporter),
             "position": str() | None as position,
-        } if version == _VERSION and (position is None or re.fullmatch(r"\*:[0-9]{1,20}:[0-9a-f]+", position)):
+        } if version in _VERSIONS.values() and (position is None or re.fullmatch(r"\*:[0-9]{1,20}:[0-9a-f]+", position)):
             progress = Progress(Source(cluster, identity), exporter, position)
+            quotes_integers = version == _VERSIONS[True]
             match fields.get("tail"):
                 case None:
-                    return Stored(progress, None)
+                    return Stored(progress, None, quotes_integers)
                 case {"topic_id": str(topic_id), "offset": int(offset), "number": int(number), "timestamp_ns": int(time)}:
-                    return Stored(progress, Tail(topic_id, offset, Mark(number, time)))
+                    return Stored(progress, Tail(topic_id, offset, Mark(number, time)), quotes_integers)
     return None

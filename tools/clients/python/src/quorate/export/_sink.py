@@ -83,6 +83,8 @@ class Sink(Protocol):
 
     name: str
     wording: Wording
+    # Whether its JSON has integers of 64 bits as strings. It is known after `claim`.
+    quotes_integers: bool
 
     def open(self) -> Progress:
         """Creates the destination unless it exists, and reads the position. It disturbs no other exporter."""

@@ -4,7 +4,7 @@ import time
 
 from .._batch import Batch
 from ._report import report
-from ._sink import Wording
+from ._sink import Sink, Wording
 
 # The node that sends the schema may lag behind the one that has sent the message.
 _LAG_S = 3
@@ -24,8 +24,9 @@ class Decoder:
         self._is_typed = True
         self._reported: set[str] = set()
 
-    def values(self, batch: Batch, wording: Wording) -> list[bytes | None]:
-        values = batch.json()
+    def values(self, batch: Batch, sink: Sink) -> list[bytes | None]:
+        wording = sink.wording
+        values = batch._json(sink.quotes_integers)
         deadline = time.monotonic() + _LAG_S
         while self._is_typed and None in values:
             # A row is written once, so the subscription's cached schema is not enough to decide on NULL.
@@ -34,7 +35,7 @@ class Decoder:
                 self._is_typed = False
                 report(f"the service has no schema, so {wording.untyped} in every {wording.row}")
                 break
-            values = batch.json()
+            values = batch._json(sink.quotes_integers)
             failed: dict[str, list[int]] = {}
             for stream, number, value in zip(batch.streams, batch.overall_numbers, values, strict=True):
                 if value is None:

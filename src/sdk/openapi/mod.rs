@@ -1,13 +1,12 @@
-//! The OpenAPI document: the fixed routes in `openapi.json`, and the service's own types.
+//! The HTTP gateway's OpenAPI document: the fixed routes in `template.json`, and the service's own types.
 
 use quorate_machine::typed::Schema;
 use serde_json::{Map, Value, json};
 
-use crate::problem::ROWS;
-
 /// The gateway's own components have a dot in their names, which those of a service never have.
-const TEMPLATE: &str = include_str!("openapi.json");
+const TEMPLATE: &str = include_str!("template.json");
 
+#[must_use]
 pub fn document(schema: &Schema, allows_anonymous: bool) -> Value {
     let mut document: Value = TEMPLATE.parse().expect("a test reads the template");
     document["info"]["title"] = schema.service.as_str().into();
@@ -21,8 +20,6 @@ pub fn document(schema: &Schema, allows_anonymous: bool) -> Value {
     for part in ["Command", "Reply", "Error", "Query", "Answer", "Streams"] {
         components[format!("quorate.{part}")] = messages["properties"][part.to_lowercase()].take();
     }
-    components["quorate.Problem"]["properties"]["code"]["enum"] =
-        ROWS.iter().map(|row| row.code).collect();
     if let Value::Object(definitions) = messages["$defs"].take() {
         // The others are only hints for one generator of Java classes.
         let types = definitions.into_iter().filter(|(_, it)| it.get("javaType").is_none());

@@ -1,0 +1,1 @@
+../../../clients/typescript/quorate-http.js
