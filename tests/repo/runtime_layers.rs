@@ -13,6 +13,7 @@ const ORDERS: &[(&str, &[&[&str]])] = &[
             &["line_writer"],
             &["idle"],
             &["names"],
+            &["openapi"],
             &["config"],
             &["security"],
             // A transport opens a client's network from the client's options.

@@ -13,6 +13,7 @@ use quorate_base::limits::COMMAND_PREFIX_BYTES;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
 use quorate_machine::service::{Context, Rejection, Reply, Service};
+use quorate_replica::clients::key_expiry::set_key_lifetime;
 
 const LIFETIME_NS: u64 = Nanos::SECOND / 2;
 const KEYS: u64 = 40;
@@ -74,7 +75,7 @@ fn run(seed: u64) -> [usize; 2] {
             cluster.submit(client, vec![vec![key], KeyItem::new([key; 16], 0).as_bytes().to_vec()]);
         }
         for process in cluster.world.machines.iter_mut().filter_map(|it| it.process.as_mut()) {
-            process.core.set_key_lifetime(LIFETIME_NS);
+            set_key_lifetime(&mut process.core, LIFETIME_NS);
         }
         cluster.step().unwrap_or_else(|it| panic!("seed {seed}: {}: {}", it.checker, it.text));
         while let Some((header, payload)) = cluster.next_entry() {

@@ -196,6 +196,18 @@ fn limit_on_names_rises_up_to_the_configured_room() {
 }
 
 #[test]
+fn setting_capacity_idempotency_keys_max() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = Engine::builder(folder.path()).set("threads.idle", "park");
+    let builder = builder.set("capacity.idempotency_keys_max", "5000000");
+    let engine = builder.open(bank::Bank::default()).unwrap();
+    assert!(opens(&engine, 1));
+    engine.raise_limit("idempotency_keys_max", 4_500_000).unwrap();
+    await_capacity(&engine, "idempotency_keys_max", [4_500_000, 5_000_000, 0]);
+    engine.stop();
+}
+
+#[test]
 fn limit_on_timers_rises_up_to_the_configured_room() {
     let folder = tempfile::tempdir().unwrap();
     let engine = open_bank(&folder, "300000").unwrap();

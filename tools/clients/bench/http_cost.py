@@ -75,17 +75,14 @@ class Loads:
 
 
 def count_subscriptions(cluster: Cluster, caller: Caller, followers: int) -> int:
-    """Counts once every follower has had a live message, and the count has had time to settle.
-
-    One subscription watches for the revocation of the followers' identity.
-    """
+    """Counts once every follower has had a live message, and the count has had time to settle."""
     with contextlib.ExitStack() as stack:
         streams = [stack.enter_context(caller.open("GET", "/streams/paid")) for _ in range(followers)]
         read_until(streams, b'"position"')
         caller.call("POST", "/commands", TRANSFER, {"Idempotency-Key": f"followers-{followers}"})
         read_until(streams, b'"message"')
         deadline = time.monotonic() + PATIENCE_S
-        while (count := subscribers(cluster)) > 2 and time.monotonic() < deadline:
+        while (count := subscribers(cluster)) > 1 and time.monotonic() < deadline:
             time.sleep(0.5)
         return count
 

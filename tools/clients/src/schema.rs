@@ -175,7 +175,7 @@ unsafe fn decode_batch<V: std::fmt::Display, E>(
     schema: Option<&Schema>,
     batch: Option<&MessageBatch>,
     (buffer, capacity, length): (*mut c_void, usize, Option<&mut MaybeUninit<usize>>),
-    decode: fn(&typed::Schema, &Shape, &[u8]) -> Result<V, E>,
+    decode: fn(&typed::Schema, &Shape, &[u8]) -> std::result::Result<V, E>,
 ) -> Status {
     call(|| {
         let (length, schema) = (required(length, "length")?.write(0), required(schema, "schema")?);

@@ -52,12 +52,17 @@ class Browser:
         element = self.post("/element", {"using": "css selector", "value": selector})[ELEMENT]
         self.post(f"/element/{element}/{command}", body)
 
-    def submit(self, form, **fields):
-        eventually(lambda: self.evaluate(f"document.querySelector('{form} button').matches(':enabled')"))
+    def submit(self, form, clicks=1, **fields):
+        eventually(
+            lambda: self.evaluate(f"document.querySelector('{form} button').matches(':enabled:not([aria-disabled])')")
+        )
         for name, text in fields.items():
             self.on_element(f"{form} [name={name}]", "clear")
             self.on_element(f"{form} [name={name}]", "value", text=str(text))
-        self.on_element(f"{form} button", "click")
+        button = self.post("/element", {"using": "css selector", "value": f"{form} button"})
+        click = [{"type": "pointerDown", "button": 0}, {"type": "pointerUp", "button": 0}]
+        steps = [{"type": "pointerMove", "origin": button, "x": 0, "y": 0}, *click * clicks]
+        self.post("/actions", {"actions": [{"type": "pointer", "id": "mouse", "actions": steps}]})
 
     def text(self, selector):
         return self.evaluate(f"document.querySelector('{selector}').innerText")

@@ -7,6 +7,7 @@ import os
 import signal
 import time
 from pathlib import Path
+from uuid import uuid4
 
 from conftest import QUORATE, SETTINGS, wait_for_deadlines
 
@@ -42,6 +43,20 @@ def opening(account, balance):
 
 def transfer(source, target, amount):
     return {"Transfer": {"from": str(source), "to": str(target), "amount": str(amount)}}
+
+
+def post(caller, command, key=None, headers=None):
+    return caller.call("POST", "/commands", command, {"Idempotency-Key": key or uuid4().hex, **(headers or {})})
+
+
+def new_account(caller, balance):
+    account = next(ACCOUNTS)
+    assert post(caller, opening(account, balance)).json == str(balance)
+    return account
+
+
+def balance(caller, account):
+    return caller.call("POST", "/queries", str(account)).json
 
 
 class Session:

@@ -133,7 +133,7 @@ class Export:
     def store_progress_as_0_1_8(self, **changes):
         *_, last = self.broker.records(f"{self.topic}.progress")
         fields = {name: value for name, value in json.loads(last.value()).items() if name != "tail"}
-        self.write_as_another_program(f"{self.topic}.progress", json.dumps(fields | changes), b"progress")
+        self.write_as_another_program(f"{self.topic}.progress", json.dumps(fields | {"version": 1} | changes), b"progress")
 
     def expire_before(self, offset):
         [answer] = self.admin.delete_records([TopicPartition(self.topic, 0, offset)]).values()
@@ -401,7 +401,9 @@ def test_values_are_json_and_a_gap_is_announced(tmp_path, export):
         eventually(has_deleted_the_next_message)
         export.run(cluster, "--skip-gap=oldest")
     first, gap, following, *_ = export.records()
-    assert (first.key(), headers(first)["kind"], json.loads(first.value())) == (b"placed", "json", order)
+    quoted = order | {"expires": str(2**64 - 1)}
+    assert (first.key(), headers(first)["kind"], json.loads(first.value())) == (b"placed", "json", quoted)
+    assert first.timestamp()[1] == int(headers(first)["timestamp_ns"]) // 1_000_000
     notice = {"kind": "gap", "overall_number": 2, "last_overall_number": int(headers(following)["overall_number"]) - 1}
     assert json.loads(gap.value()) == notice and headers(gap) == {name: str(value) for name, value in notice.items()}
 
@@ -521,3 +523,23 @@ def test_wrong_setting_is_named_by_its_line(line, tmp_path):
     with pytest.raises(quorate.InvalidError, match="line 2") as error:
         read_settings(tmp_path / "settings")
     assert "sesame" not in str(error.value)
+
+
+def test_topic_of_0_1_8_keeps_its_bare_integers_and_a_strict_topic_gets_current_timestamps(tmp_path, export):
+    def pay():
+        execute(cluster, {"Transfer": {"from": 1, "to": 1, "amount": 7}})
+        applied_everywhere(cluster)
+
+    with example("payments", tmp_path) as cluster:
+        execute(cluster, {"Open": {"account": 1, "balance": 9}})
+        pay()
+        export.run(cluster)
+        export.store_progress_as_0_1_8()
+        export.configure("message.timestamp.before.max.ms", "6000")
+        for pause_s in (3.1, 0):
+            pay()
+            time.sleep(pause_s)
+            export.run(cluster)
+    records = export.records()
+    assert [json.loads(record.value())["amount"] for record in records] == ["7", 7, 7]
+    assert records[1].timestamp()[1] > int(headers(records[1])["timestamp_ns"]) // 1_000_000 + 3000

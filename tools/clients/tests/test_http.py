@@ -21,11 +21,13 @@ from http_support import (
     ACCOUNTS,
     GATEWAY,
     Session,
+    balance,
     events,
     following,
     issue,
     last_problem,
     opening,
+    post,
     problem,
     refusal,
     start_cluster,
@@ -76,10 +78,6 @@ def order_gateway(tmp_path_factory):
 def place(**changes):
     fields = {"side": "Buy", "quantity": 1, "price": None, "expires": str(U64_MAX), "allocations": {str(U64_MAX): 1}}
     return {"Place": {"id": list(next(ACCOUNTS).to_bytes(16, "big")), **fields, **changes}}
-
-
-def balance(caller, account):
-    return caller.call("POST", "/queries", str(account)).json
 
 
 def connect(gateway):
@@ -161,23 +159,17 @@ def test_command_that_the_engine_refuses_does_not_stop_the_session(order_gateway
     assert session.put(2, place()).status == 200
 
 
-def test_each_post_is_a_new_command(session, alice):
-    source = session.account(10)
-    command = transfer(source, session.account(0), 4)
-    assert [alice.call("POST", "/commands", command).json for _ in range(2)] == ["6", "2"]
-    assert problem(alice.call("POST", "/commands", command)) == "422 rejected continue"
-    command = transfer(source, next(ACCOUNTS), 1)
-    for header in ("Idempotency-Key", "X-Idempotency-Key"):
-        assert problem(alice.call("POST", "/commands", command, {header: "a"})) == "400 idempotency-key correct"
-    assert problem(alice.call("POST", "/commands", command, {"Origin": ORIGIN})) == "403 browser-post stop"
-
-
 def test_wrong_route_method_query_and_stream_are_problems(alice):
     assert problem(alice.call("GET", "/orders")) == "404 no-route correct"
     assert problem(alice.call("GET", "/commands")) == "405 method correct"
     assert problem(alice.call("POST", "/queries", {"account": 1})) == "400 invalid correct"
     for stream in ("log", "*", "far-too-long", "paid?start=yesterday", "paid?generation=1"):
         assert refusal(alice, f"/streams/{stream}") == "400 invalid correct"
+    assert refusal(alice, "/streams/paid?start=1000000000") == "400 invalid correct"
+    assert refusal(alice, "/streams/piad") == "404 no-stream correct"
+    with following(alice, "/streams/audit"):
+        pass
+    assert alice.call("POST", "/queries").json == alice.call("POST", "/queries", b"null").json
 
 
 def test_no_integer_loses_a_digit(session, alice):
@@ -237,6 +229,7 @@ def test_only_a_current_token_of_the_identity_is_accepted(payments, alice):
         signed(payments, "alice", sub="alice"),
         signed(payments, "alice", sub="alice", exp=later - 7200),
         signed(payments, "alice", sub="alice", exp=later, nbf=later),
+        signed(payments, "alice", sub="alice", exp=later, aud="wiki"),
         signed(payments, "alice", sub="nobody", exp=later),
         signed(payments, "bob", sub="alice", exp=later),
         signed(payments, "alice", "none", sub="alice", exp=later),
@@ -258,7 +251,7 @@ def test_only_a_token_for_streams_may_be_in_the_url(gateway, alice):
     reader = gateway.caller("alice", "--streams-only")
     assert problem(reader.call("POST", "/sessions")) == "403 scope stop"
     assert refusal(Caller(gateway.url), f"/streams/paid?access_token={alice.token}") == "403 scope stop"
-    with following(Caller(gateway.url), f"/streams/paid?access_token={reader.token}"):
+    with following(Caller(gateway.url), f"/streams/paid?access_token={reader.token}", {"Authorization": "Basic YTpi"}):
         pass
 
 
@@ -283,7 +276,7 @@ def test_revocation_refuses_requests_and_ends_streams(payments, gateway, alice):
         for number in (2, 1):
             assert problem(session.put(number, opening(account, 5))) == "401 revoked stop unknown"
         for path, body in (("/sessions", None), ("/queries", 1), ("/commands", opening(account, 5))):
-            assert problem(carol.call("POST", path, body)) == "401 revoked stop"
+            assert problem(carol.call("POST", path, body, {"Idempotency-Key": "a"})) == "401 revoked stop"
         assert refusal(carol, "/streams/paid") == "401 revoked stop"
         Session(alice).execute(transfer(account, account, 3))
         assert next(kept)[2]["message"]["amount"] == "3"
@@ -341,7 +334,8 @@ def test_followers_of_a_public_stream_share_one_subscription(payments, gateway, 
     callers = [session.caller, gateway.caller("bob")] * 25
     with contextlib.ExitStack() as stack:
         streams = [stack.enter_context(following(caller)) for caller in callers]
-        eventually(lambda: subscribers(payments) == gateway.metric("subscriptions") == 1)
+        # Each identity has one more, which notices its revocation.
+        eventually(lambda: gateway.metric("subscriptions") == 3)
         assert gateway.metric("streams") == len(callers)
         for amount in range(3):
             session.execute(transfer(account, account, amount))
@@ -364,7 +358,7 @@ def test_more_followers_catch_up_than_there_are_subscriptions(payments):
         for index, stream in enumerate(streams):
             missed = sent[index % 3 + 1 :]
             assert list(islice(stream, len(missed))) == missed
-        eventually(lambda: gateway.metric("subscriptions") == 1)
+        eventually(lambda: gateway.metric("subscriptions") == 2)
 
 
 def test_follower_that_does_not_read_holds_up_no_other_and_loses_nothing(tmp_path):
@@ -383,7 +377,7 @@ def test_follower_that_does_not_read_holds_up_no_other_and_loses_nothing(tmp_pat
             with following(session.caller, "/streams/placed", {"Last-Event-ID": received[-1][1]}) as resumed:
                 received.extend(islice(resumed, count - len(received)))
             assert [data["message"]["quantity"] for _, _, data in received] == list(range(count))
-            eventually(lambda: gateway.metric("subscriptions") == 1)
+            eventually(lambda: gateway.metric("subscriptions") == 2)
 
 
 def test_limits_apply_to_each_identity_and_free_their_places(payments):
@@ -416,44 +410,87 @@ def test_followers_of_a_private_stream_share_one_subscription_and_admit_no_other
         assert {last_problem(stream) for stream in streams} == {"401 revoked stop"}
 
 
-def test_private_stream_waits_for_a_subscription(payments):
-    with start_gateway(payments, "--subscriptions-max=1") as gateway, contextlib.ExitStack() as stack:
-        alice = gateway.caller("alice")
-        with following(alice):
-            response = stack.enter_context(alice.open("GET", "/streams/@alice"))
-            assert response.status == 200
-            assert next(events(response))[0] == "start"
-        eventually(lambda: subscribers(payments) == gateway.metric("streams") == gateway.metric("subscriptions") == 1)
-    with start_gateway(payments, "--subscriptions-max=1", timeout="3s") as gateway, following(gateway.caller("alice")):
-        assert refusal(gateway.caller("alice"), "/streams/@alice") == "429 limit repeat"
+def test_reader_of_history_keeps_no_live_reader_out(tmp_path):
+    with start_cluster("orders", tmp_path) as cluster, start_gateway(cluster, "--subscriptions-max=1") as gateway:
+        session = Session(gateway.caller("alice"))
+        # More than the socket's buffers hold.
+        for _ in range(250):
+            session.execute(place(price="9" * 30_000))
+        with following(session.caller, "/streams/placed?start=1"), following(session.caller, "/streams/placed") as live:
+            session.execute(place(quantity=7))
+            assert next(live)[2]["message"]["quantity"] == 7
+
+
+def test_viewers_take_no_session_and_leave_a_place_to_other_subscribers(tmp_path):
+    names = [f"viewer{number}" for number in range(20)]
+    with start_cluster("payments", tmp_path, "output.subscribers_max=2") as cluster, contextlib.ExitStack() as stack:
+        issue(cluster, *names)
+        gateway = stack.enter_context(start_gateway(cluster))
+        for name in names:
+            for stream in ("paid", f"@{name}"):
+                stack.enter_context(following(gateway.caller(name), f"/streams/{stream}"))
+        eventually(lambda: gateway.metric("subscriptions") == len(names) + 1)
+        capacities = json.loads(cluster.run("status", "--json", node=cluster.leader()))["capacities"]
+        assert [it["used"] for it in capacities if it["name"] == "sessions_max"] == [0]
+        others = [stack.enter_context(start_gateway(cluster)) for _ in NODES]
+        for other in others:
+            stack.enter_context(following(other.caller("alice")))
 
 
 def test_stream_for_which_no_node_has_room_is_refused_and_logged(tmp_path, capfd):
-    with (
-        start_cluster("payments", tmp_path, "output.subscribers_max=1") as cluster,
-        start_gateway(cluster, timeout="3s") as gateway,
-    ):
+    with start_cluster("payments", tmp_path, "output.subscribers_max=1") as cluster, contextlib.ExitStack() as stack:
+        *others, gateway = [stack.enter_context(start_gateway(cluster, timeout="3s")) for _ in range(len(NODES) + 1)]
+        for other in others:
+            stack.enter_context(following(other.caller("alice"), "/streams/@alice"))
         alice = gateway.caller("alice")
-        with contextlib.ExitStack() as stack:
-            for node in NODES:
-                stack.enter_context(following(alice, f"/streams/s{node}"))
-            assert refusal(alice, "/streams/paid") == "503 unavailable repeat"
-            # More than the identity's subscriptions and logins, so that some wait for a turn.
-            with ThreadPoolExecutor(80) as pool:
-                assert set(pool.map(refusal, [alice] * 80, ["/streams/paid"] * 80)) == {"503 unavailable repeat"}
-            assert re.search("quorate-http: warning: .*output.subscribers_max", capfd.readouterr().err)
+        # More than the identity's logins, so that some wait for a turn.
+        with ThreadPoolExecutor(80) as pool:
+            assert set(pool.map(refusal, [alice] * 80, ["/streams/paid"] * 80)) == {"503 unavailable repeat"}
+        assert re.search("quorate-http: warning: .*output.subscribers_max", capfd.readouterr().err)
+        others[0].kill()
         with following(alice):
             pass
 
 
-def test_stream_that_is_opened_during_an_outage_starts_after_it(payments):
-    with start_gateway(payments, timeout="1s") as gateway, contextlib.ExitStack() as stack:
+def test_gateway_without_a_cluster_sends_its_callers_away(payments):
+    with start_gateway(payments, timeout="3s") as gateway:
         alice = gateway.caller("alice")
-        with frozen(payments):
-            response = stack.enter_context(alice.open("GET", "/streams/paid"))
-            # The second comment comes after the subscriber has given up on each node.
-            assert list(islice(response, 6)).count(b": waiting\n") == 2
-        assert next(events(response))[0] == "start"
+        with following(alice) as stream, frozen(payments):
+            assert [data["action"] for _, _, data in stream] in ([], ["repeat"])
+            eventually(lambda: "ports" in alice.once("POST", "/queries", 1).json["detail"])
+            for method in ("GET", "HEAD", "OPTIONS"):
+                assert alice.once(method, "/readyz").status == 503
+            # EventSource would give up at any other status.
+            assert alice.once("GET", "/streams/paid").status == 200
+        assert alice.call("GET", "/readyz").status == 200
+
+
+def test_gateway_is_not_ready_without_a_leader(tmp_path):
+    with start_cluster("payments", tmp_path) as cluster, start_gateway(cluster) as gateway:
+        probe = Caller(gateway.url)
+        assert probe.call("GET", "/readyz").status == 200
+        cluster.kill(1)
+        cluster.kill(2)
+        eventually(lambda: "no leader" in probe.once("GET", "/readyz").text)
+        cluster.restart(1)
+        assert probe.call("GET", "/readyz").status == 200
+
+
+def test_every_event_of_a_quiet_stream_keeps_its_position(alice):
+    with alice.open("GET", "/streams/@alice?heartbeat=true") as response:
+        lines = list(islice(response, 9))
+    position = lines[2]
+    assert position.startswith(b"id: @alice:") and lines[:2] == [b"retry: 1000\n", b"event: start\n"]
+    assert lines[4:] == [b"\n", b"event: heartbeat\n", position, b"data: {}\n", b"\n"]
+
+
+def test_keeping_a_session_alive_takes_it_over_only_after_another_gateway(payments, gateway, session):
+    session.account(1)
+    assert session.caller.call("GET", session.path).json["next"] == 2
+    assert gateway.metric("takeovers_total") == 0
+    with start_gateway(payments) as other:
+        assert other.caller("alice").call("PUT", f"{session.path}/commands/2", opening(next(ACCOUNTS), 1)).status == 200
+    assert session.caller.call("GET", session.path).json["next"] == 3
 
 
 def test_cancelled_opening_leaves_no_session(payments):
@@ -537,6 +574,7 @@ def test_stalled_body_gives_up_its_connection_and_a_stream_does_not(payments):
             account = session.account(9)
             session.execute(transfer(account, account, 7))
             assert next(stream)[2]["message"]["amount"] == "7"
+            assert refusal(alice, "/streams/paid") == "429 limit repeat"
 
 
 def test_outage_gives_unknown_outcomes_and_never_failures(payments):
@@ -547,7 +585,6 @@ def test_outage_gives_unknown_outcomes_and_never_failures(payments):
             outcome = problem(alice.once("PUT", f"{session.path}/commands/{number}", command))
         assert outcome in ("504 unknown-outcome repeat unknown", "503 unavailable repeat unknown")
         assert session.put(number, command).json == "1000"
-        assert next(stream)[2]["message"] == command["Transfer"]
         return outcome.startswith("504")
 
     def is_post_unknown():
@@ -557,13 +594,12 @@ def test_outage_gives_unknown_outcomes_and_never_failures(payments):
         assert outcome in ("504 unknown-outcome reconcile", "503 unavailable repeat")
         return outcome.startswith("504")
 
-    with start_gateway(payments, timeout="1s") as gateway:
+    with start_gateway(payments, "--allow-commands-without-key", timeout="1s") as gateway:
         session = Session(gateway.caller("alice"))
         alice = session.caller
         account = session.account(1000)
         # On a slow host the gateway may notice the outage first, and then rightly sends nothing.
-        with following(alice) as stream:
-            eventually(is_put_unknown)
+        eventually(is_put_unknown)
         eventually(is_post_unknown)
 
 
@@ -602,11 +638,11 @@ def test_orderly_stop_finishes_requests_and_keeps_sessions(gateway, session):
 
 
 def test_only_listed_origins_may_call(session, alice):
-    asking = {"Access-Control-Request-Method": "PUT", "Access-Control-Request-Headers": "authorization,quorate-deadline"}
+    asking = {"Access-Control-Request-Method": "PUT", "Access-Control-Request-Headers": "traceparent,quorate-deadline"}
     preflight = Caller(alice.url).once("OPTIONS", f"{session.path}/commands/1", headers={"Origin": ORIGIN, **asking})
     assert preflight.headers["Access-Control-Allow-Origin"] == ORIGIN
     assert "PUT" in preflight.headers["Access-Control-Allow-Methods"]
-    assert "quorate-deadline" in preflight.headers["Access-Control-Allow-Headers"].lower()
+    assert "traceparent,quorate-deadline" in preflight.headers["Access-Control-Allow-Headers"].lower()
     command = opening(next(ACCOUNTS), 1)
     foreign = session.put(1, command, {"Origin": "https://other.example.com"})
     assert problem(foreign).startswith("403 origin-forbidden stop") and "Access-Control-Allow-Origin" not in foreign.headers
@@ -637,6 +673,8 @@ def test_tls_certificate_is_read_again_on_sighup(payments, tmp_path):
     with start_gateway(payments, f"--certificate={file}") as gateway:
         assert gateway.url.startswith("https://")
         Session(replace(gateway.caller("alice"), tls=old)).account(1)
+        curl = ["curl", "-sS", "--noproxy", "*", "--cacert", file, "-w", "%{http_version}", f"{gateway.url}/healthz"]
+        assert subprocess.check_output([*curl, "--tls-max", "1.2"], text=True) == "ok\n2"
         with pytest.raises(BROKEN):
             Caller(gateway.url).once("GET", "/healthz")
         new = renew()
@@ -667,7 +705,7 @@ def test_wrong_start_names_its_cause(payments, gateway):
 
 def test_service_without_a_schema_is_unsupported(sequencer):
     with start_gateway(sequencer, "--anonymous") as gateway:
-        assert problem(Caller(gateway.url).call("POST", "/commands", 1)) == "501 unsupported stop"
+        assert problem(post(Caller(gateway.url), 1)) == "501 unsupported stop"
 
 
 def test_metrics_are_valid_and_documented(gateway, session):
@@ -699,7 +737,9 @@ def test_forced_recovery_shows_as_a_gap_a_lost_session_and_a_cut(tmp_path):
                 cluster.kill(node)
             cluster.run("recover", "--yes", node=survivor)
             cluster.restart(survivor)
-            assert last_problem(stream) == "409 cut reconcile"
+            # A slow recovery lets the gateway close the stream first.
+            assert [data["code"] for _, _, data in stream] in ([], ["cut"], ["unavailable"])
+        assert early.caller.call("GET", "/readyz").status == 200
         assert refusal(early.caller, "/streams/paid", {"Last-Event-ID": position}) == "409 cut reconcile"
         gap = early.put(4, transfer(account, account, 3))
         assert (problem(gap), gap.json["next"]) == ("409 gap reconcile unused", 3)

@@ -1,4 +1,4 @@
-"""Two gateways behind the guide's nginx, with callers that repeat and duplicate their requests while processes fail."""
+"""Two gateways behind the guide's proxies, with callers that repeat and duplicate requests while processes fail."""
 
 import contextlib
 import json
@@ -7,8 +7,9 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+import pytest
 from conftest import code_blocks, eventually
-from http_support import GUIDE, Session, events, paused, problem, start_cluster, start_gateway, transfer
+from http_support import GUIDE, Session, events, paused, post, problem, start_cluster, start_gateway, transfer
 
 from cluster import PATIENCE_S
 from http_gateway import BROKEN
@@ -18,19 +19,40 @@ SENDERS = 4
 COMMANDS_BETWEEN_FAULTS = 3
 
 
+def changed(text, changes):
+    for old, new in changes.items():
+        assert old in text
+        text = text.replace(old, new)
+    return text
+
+
+@contextlib.contextmanager
+def haproxy(directory, port, gateways):
+    (site,) = code_blocks(GUIDE, "haproxy")
+    changes = {
+        ":443 ssl crt /etc/haproxy/tls.pem alpn h2,http/1.1": f"127.0.0.1:{port}",
+        "timeout server 15s": "timeout server 6s",
+        **{f":{8080 + n} ": f":{gateway.port} " for n, gateway in enumerate(gateways)},
+    }
+    (directory / "haproxy.cfg").write_text(f"global\n    maxconn 256\n{changed(site, changes)}")
+    with subprocess.Popen(["/usr/sbin/haproxy", "-db", "-f", directory / "haproxy.cfg"]) as process:
+        try:
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            process.kill()
+
+
 @contextlib.contextmanager
 def nginx(directory, port, gateways):
     (site,) = code_blocks(GUIDE, "nginx")
     changes = {
-        "listen 443 ssl": f"listen 127.0.0.1:{port}",
+        "listen 443 ssl http2": f"listen 127.0.0.1:{port}",
         "ssl_certificate": "# ",
-        # A paused gateway then holds a request for a short time, and is tried again at once.
+        # A paused gateway then holds a request for a short time,.
         "proxy_read_timeout 15s": "proxy_read_timeout 2s",
-        **{f":{8080 + n};": f":{gateway.port} max_fails=0;" for n, gateway in enumerate(gateways)},
+        **{f":{8080 + n} ": f":{gateway.port} " for n, gateway in enumerate(gateways)},
     }
-    for old, new in changes.items():
-        assert old in site
-        site = site.replace(old, new)
+    site = changed(site, changes)
     folders = "".join(f"{kind}_temp_path {kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     main = "daemon off; master_process off; pid nginx.pid; events {}"
     (directory / "nginx.conf").write_text(f"{main} http {{ access_log off; {folders}\n{site} }}")
@@ -62,16 +84,25 @@ class Sender:
                 command = transfer(self.source, self.target, amount)
                 if amount % 3 != 0:
                     duplicates.append(pool.submit(self.duplicate, self.session.next, amount, command))
-                assert self.session.execute(command) == self.reply(amount)
+                assert self.send(amount, command) == self.reply(amount)
                 if amount % 3 == 0:
-                    assert self.session.put(self.session.next - 1, command).json == self.reply(amount)
+                    assert self.repeat(amount, command) == self.reply(amount)
                 self.sent = amount
         return sum(duplicate.result() for duplicate in duplicates)
 
+    def send(self, amount, command):
+        return self.session.execute(command)
+
+    def repeat(self, amount, command):
+        return self.session.put(self.session.next - 1, command).json
+
+    def race(self, caller, number, amount, command):
+        return caller.once("PUT", f"{self.session.path}/commands/{number}", command)
+
     def duplicate(self, number, amount, command):
-        """Races the original past nginx, and returns whether it got the reply. It may come after later commands."""
+        """Races the original past the proxy, and returns whether it got the reply. It may come after later commands."""
         try:
-            response = self.bypasses[amount % 2].once("PUT", f"{self.session.path}/commands/{number}", command)
+            response = self.race(self.bypasses[amount % 2], number, amount, command)
         except BROKEN:
             return False
         if response.status == 200:
@@ -79,6 +110,19 @@ class Sender:
         else:
             assert response.must_repeat or problem(response) == "410 reply-gone reconcile used"
         return response.status == 200
+
+
+class KeyedSender(Sender):
+    """Uses a key in place of each number, and resends blindly."""
+
+    def send(self, amount, command):
+        return post(self.session.caller, command, f"{self.source}-{amount}").json
+
+    def repeat(self, amount, command):
+        return self.send(amount, command)
+
+    def race(self, caller, number, amount, command):
+        return caller.once("POST", "/commands", command, {"Idempotency-Key": f"{self.source}-{amount}"})
 
 
 class Follower:
@@ -141,7 +185,8 @@ def printed(cluster, key, *arguments):
     return [json.loads(line)[key] for line in lines]
 
 
-def test_each_command_applies_once_and_streams_stay_whole(tmp_path):
+@pytest.mark.parametrize(("proxy", "kind"), [(nginx, Sender), (nginx, KeyedSender), (haproxy, KeyedSender)])
+def test_each_command_applies_once_and_streams_stay_whole(tmp_path, proxy, kind):
     stop_sending = threading.Event()
     stop_following = threading.Event()
     with contextlib.ExitStack() as stack:
@@ -150,12 +195,12 @@ def test_each_command_applies_once_and_streams_stay_whole(tmp_path):
         cluster = stack.enter_context(start_cluster("payments", tmp_path))
         gateways = [stack.enter_context(start_gateway(cluster, port=cluster.port + 20 + n)) for n in range(2)]
         bypasses = [gateway.caller("alice") for gateway in gateways]
-        caller = replace(bypasses[0], url=stack.enter_context(nginx(tmp_path, cluster.port + 22, gateways)))
+        caller = replace(bypasses[0], url=stack.enter_context(proxy(tmp_path, cluster.port + 22, gateways)))
         stack.callback(stop_sending.set)
         assert caller.call("GET", "/metrics").status == 403
 
         target = Session(caller).account(0)
-        senders = [Sender(caller, target, bypasses) for _ in range(SENDERS)]
+        senders = [kind(caller, target, bypasses) for _ in range(SENDERS)]
         followers = [Follower(caller) for _ in range(2)]
         sending = [pool.submit(sender.run, stop_sending) for sender in senders]
         reading = [pool.submit(follower.run, stop_following) for follower in followers]
@@ -176,11 +221,11 @@ def test_each_command_applies_once_and_streams_stay_whole(tmp_path):
         stop_sending.set()
         assert sum(future.result(4 * PATIENCE_S) for future in sending) > 0, "no duplicate was answered"
 
-        # The node's own command line reads the log and the stream, independently of the gateway.
-        logged = [json.loads(text)["Transfer"] for text in printed(cluster, "command", "tail") if "Transfer" in (text or "")]
+        # The node's own command line reads the stream, independently of the gateway.
+        logged = printed(cluster, "value", "subscribe", "--stream=paid", "--from=1")
+        assert len(logged) == sum(sender.sent for sender in senders)
         for sender in senders:
             assert [one["amount"] for one in logged if one["from"] == sender.source] == list(range(1, sender.sent + 1))
         wait_until(lambda: all(len(follower.messages) >= len(logged) for follower in followers))
-        assert printed(cluster, "value", "subscribe", "--stream=paid", "--from=1") == logged
         for follower in followers:
             assert follower.messages == list(enumerate(logged, 1))

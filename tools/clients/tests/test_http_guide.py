@@ -1,16 +1,21 @@
-"""The guide's demo with its page in a real browser, its commands, its typed client, and the systemd unit."""
+"""The guide's demo with its page in a real browser, its commands, its typed and generated clients, and the systemd unit."""
 
+import contextlib
 import json
 import os
 import re
+import shutil
 import signal
+import socketserver
 import subprocess
+import sys
+import threading
 from pathlib import Path
 
 import pytest
 from browser import start_browser
 from conftest import QUORATE, ROOT, SETTINGS, code_blocks, eventually
-from http_support import GATEWAY, GUIDE
+from http_support import GATEWAY, GUIDE, balance
 
 from cluster import NODES, PATIENCE_S, reserve_ports
 from http_gateway import Caller
@@ -44,7 +49,11 @@ class Demo:
         return eventually(lambda: [f"node {node}" for node in NODES if is_leader(node)])[0]
 
     def run(self, script, directory):
-        options = {"env": {**os.environ, **self.variables, "no_proxy": "*"}, "cwd": directory, "timeout": 4 * PATIENCE_S}
+        options = {
+            "env": {**os.environ, **self.variables, "no_proxy": "127.0.0.1"},
+            "cwd": directory,
+            "timeout": 10 * PATIENCE_S,
+        }
         done = subprocess.run(["bash", "-ec", script], capture_output=True, text=True, **options)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
@@ -59,7 +68,7 @@ def demo(tmp_path_factory):
         with subprocess.Popen([ROOT / "tools/examples/web/demo.py", *flags], stdout=file) as process:
             demo = Demo(output, port + 20)
             try:
-                eventually(lambda: process.poll() is not None or "stream_token=" in output.read_text())
+                eventually(lambda: process.poll() is not None or "token=" in output.read_text())
                 assert Caller(demo.variables["GATEWAY"]).call("GET", "/readyz").status == 200
                 yield demo
             finally:
@@ -72,15 +81,59 @@ def test_curl_and_the_typed_client_print_what_the_guide_says(demo, tmp_path):
     curl, generate = code_blocks(GUIDE, "sh")[:2]
     assert demo.run(curl, tmp_path).split() == code_blocks(GUIDE, "text")[0].split()
 
-    (tmp_path / "node_modules").symlink_to(NODE_MODULES)
     (client,) = code_blocks(GUIDE, "ts")
     (tmp_path / "package.json").write_text(json.dumps({"type": "module"}))
     # The compiler fails if the line after this directive has no error.
-    wrong = "// @ts-expect-error\n() => execute({ Open: { account: true, balance: '1' } });\n"
-    (tmp_path / "client.ts").write_text(client + wrong + "const reply: string | undefined = result.data;\n")
-    build = "npx tsc --strict --skipLibCheck --target es2022 --module nodenext client.ts"
-    demo.run(f"{generate.splitlines()[1]}\n{build}", tmp_path)
-    assert demo.run("node --no-warnings client.js", tmp_path) == "1000\n"
+    wrong = "// @ts-expect-error\n() => client.execute({ Open: { account: true, balance: '1' } });\n"
+    (tmp_path / "client.ts").write_text(
+        client + wrong + "const reply: string = result.outcome === 'ok' ? result.value : '';\n"
+    )
+    shutil.copytree(ROOT / "tools/clients/typescript", tmp_path / "clone/tools/clients/typescript")
+    shutil.copy(NODE_MODULES.parent / "client.test.js", tmp_path)
+    # The other packages are installed already, at fixed versions.
+    install, types = generate.splitlines()
+    install = install.removesuffix(" openapi-typescript typescript@5 @types/node")
+    build = f"tsc --strict --skipLibCheck --target es2022 --module nodenext --typeRoots {NODE_MODULES}/@types client.ts"
+    demo.run(f"QUORATE=./clone\n{install}\nPATH={NODE_MODULES}/.bin:$PATH\n{types.removeprefix('npx')}\n{build}", tmp_path)
+    assert demo.run("node --no-warnings client.js", tmp_path) == "1000\n60\n"
+    demo.run("node --test client.test.js", tmp_path)
+
+
+@contextlib.contextmanager
+def losing_the_first_reply(caller):
+    """A proxy that passes the first command on, and then breaks the connection. Yields its URL and the replies."""
+    replies = []
+
+    class Relay(socketserver.StreamRequestHandler):
+        def handle(self):
+            self.rfile.readline()
+            lines = iter(lambda: self.rfile.readline().decode().strip(), "")
+            headers = {name.lower(): value for name, value in (line.split(": ", 1) for line in lines)}
+            body = self.rfile.read(int(headers["content-length"]))
+            passed = {name: headers[name] for name in ("authorization", "idempotency-key")}
+            replies.append(Caller(caller.url).call("POST", "/commands", body, passed).text)
+            if len(replies) > 1:
+                self.wfile.write(f"HTTP/1.0 200 OK\r\nContent-Type: application/json\r\n\r\n{replies[-1]}".encode())
+
+    with socketserver.TCPServer(("127.0.0.1", 0), Relay) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{server.server_address[1]}", replies
+        server.shutdown()
+
+
+@pytest.mark.parametrize("example", ["main.go", "transfer.py"])
+def test_generated_client_pays_once_although_it_loses_a_reply(demo, tmp_path, example):
+    source = Path(shutil.copy(ROOT / "tools/examples/web/generated" / example, tmp_path)).read_text()
+    generate, run = re.search(r"(java -jar .*)\n(?://\t)?(.*)", source).groups()
+    (tmp_path / "openapi-generator-cli.jar").symlink_to(
+        Path(os.environ["CARGO_TARGET_DIR"], "clients/openapi-generator-cli.jar")
+    )
+    demo.run(generate.replace("java", "java -XX:TieredStopAtLevel=1"), tmp_path)
+    caller = Caller(demo.variables["GATEWAY"], demo.variables["TOKEN"])
+    left = str(int(balance(caller, 1)) - 5)
+    with losing_the_first_reply(caller) as (url, replies):
+        assert demo.run(f"export GATEWAY={url}\n{run.replace('python3', sys.executable)}", tmp_path).strip() == left
+    assert replies == [f'"{left}"'] * 2 and balance(caller, 1) == left
 
 
 def test_page_works_through_a_failover_and_a_restart_of_the_gateway(demo):
@@ -105,7 +158,7 @@ def test_page_works_through_a_failover_and_a_restart_of_the_gateway(demo):
         browser.wait_for("#result", "<b>1</b>")
         assert browser.evaluate("document.querySelector('b')") is None
         browser.submit("#transfer", to=99, amount=1)
-        browser.wait_for("#result", 'Rejected: {"NoAccount":"99"}')
+        browser.wait_for("#result", "Rejected. There is no account 99.")
         browser.submit("#transfer", to=3)
         expect_balance(1)
 
@@ -116,14 +169,18 @@ def test_page_works_through_a_failover_and_a_restart_of_the_gateway(demo):
             browser.submit("#transfer", amount=amount)
             os.kill(process, signal.SIGKILL)
             expect_balance(spent)
-        browser.submit("#transfer", amount=8)
+        browser.submit("#transfer", amount=8, clicks=2)
         expect_balance(15)
+        assert browser.evaluate("document.activeElement.closest('form').id") == "transfer"
+        browser.wait_for("#balances", f"{account}\t{2**64 - 1 - 15}")
         eventually(lambda: 8 in amounts())
         assert amounts() == [1, 2, 4, 8]
         browser.wait_for("#connection", "Live")
 
-        browser.open(page.replace("token=", "token=x"))
+        browser.post("/url", {"url": page.replace("token=", "token=x")})
         browser.wait_for("#connection", "Stopped: ")
+        browser.submit("#transfer")
+        browser.wait_for("#result", "Not sent")
         assert browser.errors() == []
 
 

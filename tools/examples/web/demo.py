@@ -110,7 +110,10 @@ def demonstrate(options: argparse.Namespace, cleanup: contextlib.ExitStack) -> N
     files = [f"--client={client}/client.toml", f"--credentials={client}"]
     start("gateway", program, "serve", *files, f"--listen={gateway}", f"--allow-origin={page}")
 
-    settings = {"gateway": f"http://{gateway}", "token": run(program, "token", client / "alice.credential", "--valid-for=1d")}
+    settings = {
+        "gateway": f"http://{gateway}",
+        "token": run(program, "token", client / "alice.credential", "--valid-for=1d"),
+    }
     print(f"\nTo find the leader:\n  {payments} status --cluster {config}")
     print(f"For curl:\n  export GATEWAY={settings['gateway']} TOKEN={settings['token']}")
     print(f"Open this page:\n  {page}/#{urllib.parse.urlencode(settings)}\n", flush=True)

@@ -1,4 +1,5 @@
-//! The limits that a log entry can raise, and that entry. It needs feature level 5, or 6 for timers, 8 for names and events, and 11 for idempotency keys.
+//! The limits that a log entry can raise, and that entry. It needs feature level 5, or 6 for timers,
+//! 8 for names and events, and 11 for idempotency keys.
 //!
 //! A *limit* is replicated: it decides which commands and sessions are refused. A node's *room* is
 //! local: it is how much memory the node has allocated. A limit can rise as far as every member's room.

@@ -49,5 +49,5 @@ pub use replies::{Kept, SHORT_BYTES};
 #[doc(hidden)]
 pub use state::Panics;
 pub use state::{Applied, Outcome, State, StateLimits, read_locations, read_schema};
-pub use state::{Pace, Reach};
+pub use state::{Pace, Reach, is_key_expiry_due};
 pub use table::{SessionInfo, SessionLimits, Sessions, SessionsFull, Verdict};

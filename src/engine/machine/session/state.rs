@@ -24,6 +24,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 pub use self::commands::{Pace, Reach};
 use self::image_version::{MAGIC, VERSION_WITH_LIMITS, level_of, read_version};
+pub use self::keyed::is_key_expiry_due;
 use self::limits::Limits;
 pub use self::panics::Panics;
 use self::timers::Waiting;
@@ -564,7 +565,7 @@ impl<S: Service> State<S> {
                 .and_then(|()| reply.write(self.service().name().as_bytes()));
         }
         if request == KEYS_QUERY {
-            return if self.has_keys() { reply.write(KEYS_ANSWER) } else { Ok(()) };
+            return if keyed::has_keys(self) { reply.write(KEYS_ANSWER) } else { Ok(()) };
         }
         for (query, answer) in [
             (LEVEL_6_QUERY, LEVEL_6_ANSWER),
@@ -726,7 +727,8 @@ impl<S: Service> State<S> {
     /// founding level (from version 13) | sessions |
     /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
     /// waiting timer and names (from version 12) |
-    /// output and identities (from version 7) | history facts (from version 13) | offenders and idempotency keys (from version 16) |
+    /// output and identities (from version 7) | history facts (from version 13) |
+    /// offenders and idempotency keys (from version 16) |
     /// service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
@@ -786,7 +788,7 @@ impl<S: Service> State<S> {
         if Capability::AutomaticSkips.is_enabled_at(self.feature_level) {
             self.panics.offenders.snapshot(writer)?;
         }
-        if self.has_keys() {
+        if keyed::has_keys(self) {
             self.keys.snapshot(writer)?;
         }
         self.service.snapshot(writer)?;
@@ -926,7 +928,7 @@ impl<S: Service> State<S> {
             Offenders::default()
         });
         self.keys.clear();
-        if self.has_keys() {
+        if keyed::has_keys(self) {
             self.keys.restore(reader)?;
         }
         self.update_type_rules();

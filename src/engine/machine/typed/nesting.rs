@@ -1,5 +1,5 @@
-//! Decodes a message with the fields in its trailer, or with a limit on its nesting. A recursive type would otherwise let one request
-//! overflow the stack of every node.
+//! Decodes a message with the fields in its trailer, or with a limit on its nesting. A recursive type would
+//! otherwise let one request overflow the stack of every node.
 //!
 //! Only options, variants, lists and maps count as levels. Each takes at least one byte, and every
 //! recursion passes through one of them.

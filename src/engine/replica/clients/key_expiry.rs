@@ -9,6 +9,7 @@ use quorate_base::limits::KEY_LIFETIME_DEFAULT_S;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_machine::session::is_key_expiry_due;
 use quorate_transport::stream::network::Network;
 
 /// The longest wait for a record to be applied, which a change of leaders may have removed, ns.
@@ -27,11 +28,12 @@ impl Default for KeyExpiry {
     }
 }
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Sets how long idempotency keys last while this node leads.
-    pub fn set_key_lifetime(&mut self, lifetime_ns: u64) {
-        self.clients.key_expiry.lifetime_ns = lifetime_ns;
-    }
+/// Sets how long idempotency keys last while this node leads.
+pub fn set_key_lifetime(
+    core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
+    lifetime_ns: u64,
+) {
+    core.clients.key_expiry.lifetime_ns = lifetime_ns;
 }
 
 pub(super) fn append_if_due(
@@ -44,7 +46,7 @@ pub(super) fn append_if_due(
         matches!(&core.work, Work::Leader(leading) if !leading.pauses() && leading.accepts(now.at));
     if is_free
         && accepts
-        && core.state.is_key_expiry_due(core.cluster_time(now), lifetime_ns)
+        && is_key_expiry_due(&core.state, core.cluster_time(now), lifetime_ns)
         && core.append_entry(now, Kind::GroupSetting, &[expiry_record(lifetime_ns).as_bytes()])
     {
         core.clients.key_expiry.last = (core.log.tail().sequence, now.at.plus(APPLY_NS));

@@ -21,7 +21,7 @@ pub mod identities;
 mod invitations;
 mod kept;
 pub mod key_census;
-mod key_expiry;
+pub mod key_expiry;
 mod local_reads;
 pub mod names;
 mod order;

@@ -47,7 +47,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.cluster.limits.usage = usage;
     }
 
-    /// Reserves the memory of the event queue and the idempotency keys. Call it before the first duty cycle, once memory is locked.
+    /// Reserves the memory of the event queue and the idempotency keys. Call it before the first duty cycle,
+    /// once memory is locked.
     #[doc(hidden)]
     pub fn reserve_untouched(&mut self) {
         self.state.reserve_untouched();

@@ -71,7 +71,10 @@ fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
     let Parts { mut core, syncer, allocator, control } =
         Parts::new(node, with_memory::<M>(log), replayed, downcast::<N>(network), connections);
     core.set_pack_runs(settings.node.pack_runs);
-    core.set_key_lifetime(settings.node.key_lifetime_ns);
+    quorate_replica::clients::key_expiry::set_key_lifetime(
+        &mut core,
+        settings.node.key_lifetime_ns,
+    );
     core.set_query_runner(query_shield::run);
     core.keep_stages(settings.node.stages_every, || SystemClock.now());
     core.time_batches(|| SystemClock.now(), settings.threads.own_cycles);

@@ -1,6 +1,7 @@
 //! What a program learns about its session, against an embedded node behind a link that can fail.
 
 mod events;
+mod keys;
 mod named;
 mod order;
 mod relay;

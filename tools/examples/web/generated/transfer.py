@@ -9,7 +9,7 @@ import os
 import time
 import uuid
 
-import openapi_client as generated
+import openapi_client as generated  # type: ignore[import-not-found]
 import urllib3
 
 ATTEMPTS_MAX = 60

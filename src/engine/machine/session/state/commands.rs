@@ -215,8 +215,11 @@ impl<S: Service> State<S> {
     ) -> Option<Replied> {
         let reach = Reach::new(self.sequence, 0);
         let is_batch = kind == Kind::CommandBatch;
-        let keyed =
-            self.key_of(SessionId(prefix.session.get()), if is_batch { bytes } else { &[] });
+        let keyed = super::keyed::key_of(
+            self,
+            SessionId(prefix.session.get()),
+            if is_batch { bytes } else { &[] },
+        );
         let skip = skip.or(keyed.err());
         let keyed = keyed.ok().flatten();
         let replied = self.commands(prefix, kind, bytes, skip, keyed, reach, other, |_| None);

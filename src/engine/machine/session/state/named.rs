@@ -75,7 +75,9 @@ impl<S: Service> State<S> {
         let refusal =
             self.sessions.reply(info.id, info.last).and_then(|reply| match reply.answer {
                 Answer::Rejected(Rejection::EXPIRED) if self.has_deadlines() => None,
-                Answer::Rejected(Rejection::APPLIED_EARLIER) if self.has_keys() => None,
+                Answer::Rejected(Rejection::APPLIED_EARLIER) if super::keyed::has_keys(self) => {
+                    None
+                }
                 Answer::Rejected(why) if self.schema.is_refusal(why) => Some((reply.sequence, why)),
                 Answer::Applied | Answer::Rejected(_) => None,
             });

@@ -79,7 +79,7 @@ pub(super) fn apply<S: Service>(state: &mut State<S>, payload: &[u8], skip: bool
                 state.expire_commands(expiry);
             }
         }
-        SettingKey::ExpireKeys => state.expire_keys(value),
+        SettingKey::ExpireKeys => super::keyed::expire_keys(state, value),
         SettingKey::FixOperation => {
             if let Some(operation) = Operation::read(payload).filter(|_| !skip) {
                 state.operate_fix_session(&operation);

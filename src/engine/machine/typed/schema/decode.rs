@@ -30,8 +30,9 @@ impl Schema {
     /// message is `{"@v2": …}`.
     ///
     /// # Errors
-    /// The bytes do not match, have a field that a later version has added, contain a value of unknown layout, nest deeper than 128 levels, or
-    /// would take more than 128 MiB. Neither the schema nor the bytes need to be trusted.
+    /// The bytes do not match, have a field that a later version has added, contain a value of unknown layout,
+    /// nest deeper than 128 levels, or would take more than 128 MiB.
+    /// Neither the schema nor the bytes need to be trusted.
     pub fn decode(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
         self.decode_with(shape, bytes, |_| None)
     }

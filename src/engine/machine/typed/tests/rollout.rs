@@ -247,8 +247,10 @@ fn json_of_a_changed_message_takes_the_old_form_if_that_has_all_its_fields() {
     ] {
         let (text, bytes) = (json.to_string(), encode(&request));
         assert_eq!(schema.encode(&schema.command, &text).as_ref(), Ok(&bytes));
+        let printed =
+            if matches!(request, Changed::New(_)) { json!({ "@v2": json }) } else { json };
         assert_eq!(Request::from_text(&text), Ok(request));
-        assert_eq!(schema.decode(schema.stream("deposits").unwrap(), &bytes), Ok(json));
+        assert_eq!(schema.decode(schema.stream("deposits").unwrap(), &bytes), Ok(printed));
     }
 }
 
@@ -273,6 +275,11 @@ fn message_can_change_again() {
         (json!("seven"), Thrice::New("seven".to_owned())),
     ] {
         let bytes = schema.encode(&shape, &json.to_string()).unwrap();
+        let json = match message {
+            Changed::Old(Changed::Old(_)) => json,
+            Changed::Old(Changed::New(_)) => json!({ "@v2": json }),
+            Changed::New(_) => json!({ "@v3": json }),
+        };
         assert_eq!(
             (Thrice::decode(&bytes), schema.decode(&shape, &bytes)),
             (Some(message), Ok(json))
@@ -287,7 +294,7 @@ fn old_reader_check<Old: Message, C: Message>(new: impl Fn(Vec<u8>) -> C) -> (St
     let (schema, mut is_misread) = (types.into_schema(), false);
     for length in 0..300 {
         let bytes = encode(&new(vec![1; length]));
-        let json = json!(vec![1; length]);
+        let json = json!({ "@v2": vec![1; length] });
         assert_eq!(schema.decode(&shape, &bytes), Ok(json));
         assert_eq!(C::decode(&bytes).map(|read| encode(&read)).as_ref(), Some(&bytes));
         is_misread |= Old::decode(&bytes).is_some();
