@@ -91,21 +91,21 @@ fn run(seed: u64) -> [usize; 2] {
         assert_eq!(*counts.entry(entry).or_insert(count), count, "seed {seed}: entry {entry}");
     }
     let mut applied_at = BTreeMap::new();
-    let mut seen = [0; 2];
+    let mut tallies = [0; 2];
     for (entry, time, key) in commands {
         if !counts.contains_key(&entry) {
-            seen[0] += usize::from(applied_at.contains_key(&key));
+            tallies[0] += usize::from(applied_at.contains_key(&key));
         } else if let Some(earlier) = applied_at.insert(key, time) {
             assert!(time - earlier > LIFETIME_NS, "seed {seed}: entry {entry} is applied twice");
-            seen[1] += 1;
+            tallies[1] += 1;
         }
     }
-    seen
+    tallies
 }
 
 #[test]
 fn no_key_is_applied_twice_within_its_lifetime() {
-    let seen: Vec<_> = (0..30).map(run).collect();
-    let total = |index: usize| seen.iter().map(|it| it[index]).sum::<usize>();
-    assert!(total(0) > 1000 && total(1) > 100, "{seen:?}");
+    let tallies: Vec<_> = (0..30).map(run).collect();
+    let total = |index: usize| tallies.iter().map(|it| it[index]).sum::<usize>();
+    assert!(total(0) > 1000 && total(1) > 100, "{tallies:?}");
 }

@@ -208,6 +208,63 @@ fn operator_runs_a_group_from_the_browser_and_a_viewer_cannot() {
 }
 
 #[test]
+fn page_shows_nothing_old_as_current() {
+    let mut served = Served::start(3, &[]);
+    let Some(browser) = Browser::start(served.group.free_address()) else { return };
+    let secret = served.operator("otto", "unsafe");
+    let first = served.leader();
+    let own = (first + 1) % 3;
+    let other = (first + 2) % 3;
+    let page = format!("http://{}/", served.addresses[own]);
+    browser.open(&format!("{page}#login={secret}"));
+    browser.wait_for("#session", "otto");
+
+    served.group.signal(own, "STOP");
+    browser.wait_for("#banners", "has not answered yet");
+    served.group.signal(own, "CONT");
+    eventually("the follower shows the leader's time", || {
+        let leader = served.leader();
+        let state = served.request(own, "GET /console/api/state", &[], "").body;
+        let since = served.group.status(leader).unwrap()["since"].take();
+        let shown = serde_json::from_str::<Value>(&state).unwrap()["status"]["since"].take();
+        if shown == since { Ok(()) } else { Err(format!("{shown} is not {since}")) }
+    });
+
+    browser.click(&button("main", "durability"));
+    served.run("set", &["durability", "memory/disk"]);
+    browser.click("dialog [type=submit]");
+    browser.wait_for("dialog", "meanwhile changed to memory/disk");
+    cancel(&browser);
+
+    browser.click(&button("main", "add"));
+    browser.fill("dialog [name=data]", "127.0.0.1:99999");
+    browser.click("dialog [type=submit]");
+    browser.wait_for("dialog .error", "must be from 1 to 65535");
+    cancel(&browser);
+
+    browser.click(&button(&member(other), "transfer"));
+    served.group.signal(other, "STOP");
+    browser.click("dialog [type=submit]");
+    browser.wait_for("dialog .error", "node");
+    assert!(!browser.text("dialog .error").contains("may still take effect"));
+    served.group.signal(other, "CONT");
+    cancel(&browser);
+
+    browser.wait_for(&member(other), "Make leader");
+    let priority = button(&member(other), "priority");
+    browser.evaluate(&format!("document.querySelector('{priority}').focus()"));
+    served.run("transfer", &["--to", &other.to_string()]);
+    browser.wait_for(&format!("{} .badge", member(other)), "leader");
+    assert_eq!(browser.text("#members :focus"), "Priority");
+
+    let history = "import(new URL('console/history.js', location.href).href)";
+    let samples = format!("{history}.then(({{ History }}) => new History().samples[0].time)");
+    let oldest = browser.evaluate(&samples);
+    browser.open(&page);
+    assert_eq!(browser.evaluate(&samples), oldest);
+}
+
+#[test]
 fn timeline_keeps_details_behind_a_click_and_remedies_in_view() {
     let mut served = Served::start(1, &[]);
     let Some(browser) = Browser::start(served.group.free_address()) else { return };

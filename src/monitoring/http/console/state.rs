@@ -188,6 +188,11 @@ impl Survey {
         }
 
         let waits = select(&leader["words"], &["timers_waiting_ms", "holds_calls", "calls_held"]);
+        let mut status = select(&own, STATUS_KEYS);
+        // A follower's own time moves whenever it has lost touch with the same leader.
+        if leader["term"] == own["term"] && own["quorum"] == true {
+            status["since"] = leader["since"].clone();
+        }
         let leader: LoadStatus = read_or_default(&leader);
         let LoadStatus { started, .. } = read_or_default(&own);
         let CounterStatus { counters } = read_or_default(&own);
@@ -198,7 +203,6 @@ impl Survey {
             "leader_started": leader.started,
             "latency": leader.latency.commit,
         });
-        let status = select(&own, STATUS_KEYS);
         let public = json!({"status": status, "members": redacted, "load": load, "waits": waits});
         Ok(Self { public, members })
     }

@@ -17,13 +17,14 @@ use crate::metrics::Metrics;
 use crate::options::ServeOptions;
 use crate::readiness::Readiness;
 use crate::schemas::Schemas;
+use crate::single::SharedSession;
 use crate::streams::{self, SharedStreams, Taps};
 use crate::tokens::Provider;
 use crate::{Fatal, lock, report};
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// With more identities than this that have a shared session, an idle one is closed after one interval.
+/// With more shared sessions than this, an idle one is closed after one interval.
 const LINGERING_SESSIONS_MAX: usize = 256;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -99,7 +100,11 @@ impl Gateway {
     /// Closes the sessions that no other gateway can continue. Otherwise they keep their places until they expire.
     pub async fn close_shared_sessions(&self) {
         let identities = self.directory.identities();
-        let closing: Vec<_> = identities.iter().filter_map(|it| it.shared.close()).collect();
+        let closing: Vec<_> = identities
+            .iter()
+            .flat_map(|it| it.shared_sessions())
+            .filter_map(SharedSession::close)
+            .collect();
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         for closed in closing {
             let _ = timeout_at(deadline, closed).await;
@@ -112,12 +117,18 @@ impl Gateway {
             let idle = self.options.session_idle;
             self.readiness.close_if_idle(idle);
             let identities = self.directory.identities();
-            let open = identities.iter().filter(|it| it.shared.is_open()).count();
+            let open = identities
+                .iter()
+                .flat_map(|it| it.shared_sessions())
+                .filter(|it| it.is_open())
+                .count();
             let shared_idle = if open > LINGERING_SESSIONS_MAX { UPKEEP_INTERVAL } else { idle };
             for identity in identities {
                 self.directory.recheck(&identity);
                 identity.sessions.release_idle(idle);
-                identity.shared.close_if_idle(shared_idle);
+                for session in identity.shared_sessions() {
+                    session.close_if_idle(shared_idle);
+                }
                 if identity.shared_readers.get() > 0
                     && let Some(name) = identity.name
                     && let Ok(turn) = identity.watch.try_take()

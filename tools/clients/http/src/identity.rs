@@ -41,7 +41,9 @@ pub struct Identity {
     pub config: ClientConfig,
     pub channel: SharedGateway,
     pub sessions: SessionTable,
-    pub shared: SharedSession,
+    pub commanding: SharedSession,
+    /// A session answers in order, so queries would wait behind commands that are stuck.
+    pub querying: SharedSession,
     pub changes: Quota,
     pub queries: Quota,
     pub streams: Quota,
@@ -70,7 +72,8 @@ impl Identity {
         Arc::new(Self {
             name: credential.as_ref().map(Credential::name),
             credential,
-            shared: SharedSession::new(config.clone(), channel.clone()),
+            commanding: SharedSession::new(config.clone(), channel.clone()),
+            querying: SharedSession::new(config.clone(), channel.clone()),
             config,
             channel,
             sessions: SessionTable::new(limits.sessions),
@@ -85,6 +88,10 @@ impl Identity {
             shared_readers: Gauge::default(),
             is_withdrawn: watch::Sender::new(false),
         })
+    }
+
+    pub fn shared_sessions(&self) -> [&SharedSession; 2] {
+        [&self.commanding, &self.querying]
     }
 
     /// Ends its streams, because its credential is no longer valid. Later requests get a new `Identity`.

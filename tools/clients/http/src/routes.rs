@@ -154,7 +154,7 @@ async fn post_command(State(gateway): Shared, request: Request) -> Answer {
     let expires = call.expires()?;
     let command = gateway.schemas.encode(|it| &it.command, &call.body, call.deadline).await?;
     let _admitted = gateway.commands.admit(call.identity.name)?;
-    let verdict = call.identity.shared.command(&command, key, expires, call.deadline).await?;
+    let verdict = call.identity.commanding.command(&command, key, expires, call.deadline).await?;
     respond(&gateway, |it| &it.reply, verdict).await
 }
 
@@ -164,7 +164,7 @@ async fn query(State(gateway): Shared, request: Request) -> Answer {
     let body = if call.body.is_empty() { &b"null"[..] } else { &call.body };
     let query = gateway.schemas.encode(|it| &it.query, body, call.deadline).await?;
     let _admitted = gateway.queries.admit(call.identity.name)?;
-    let verdict = call.identity.shared.query(&query, call.deadline).await?;
+    let verdict = call.identity.querying.query(&query, call.deadline).await?;
     respond(&gateway, |it| &it.answer, verdict).await
 }
 

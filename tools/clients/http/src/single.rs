@@ -1,4 +1,4 @@
-//! Commands with a key instead of a number, and queries. All those of one identity share a session.
+//! Commands with a key instead of a number, and queries. An identity has one session for each kind.
 
 use std::sync::Mutex;
 use std::time::Duration;

@@ -9,6 +9,7 @@ import { PRIORITIES, bytes, count, priority } from "./format.js";
 /** @typedef {import("./dialog.js").Field} Field */
 /** @typedef {(state: State, target: string) => Dialog} Action */
 
+const PORT_MAX = 65_535;
 const POLL_MS = 200;
 const WAIT_S = 15;
 const SNAPSHOT_WAIT_S = 60;
@@ -173,6 +174,43 @@ function confirmRecovery({ plan, name, text }) {
   };
 }
 
+/**
+ * @param {string} shown The durability that the operator sees, as `leader/followers`.
+ * @param {string} warning
+ * @returns {Dialog}
+ */
+function durabilityDialog(shown, warning) {
+  /** @type {[string, string][]} */
+  const options = [
+    ["disk", "disk"],
+    ["memory", "memory"],
+  ];
+  const levels = shown.split("/");
+  return {
+    title: "Set durability",
+    text: `${warning}Choose where an entry is stored before it commits. Lowering a level needs the role unsafe, because a power failure can then lose more acknowledged commands.`,
+    fields: [
+      { name: "leader", label: "Leader", value: levels[0], options },
+      { name: "follower", label: "Followers", value: levels[1], options },
+    ],
+    confirm: "Set durability",
+    async run({ leader, follower }) {
+      const { durability } = await command("lead status");
+      const current = `${durability.leader}/${durability.follower}`;
+      if (current !== shown) {
+        return durabilityDialog(current, `Nothing was set, because the durability has meanwhile changed to ${current}. `);
+      }
+      const wanted = `${leader}/${follower}`;
+      await command(`lead set durability ${wanted}`);
+      await until(
+        "The durability is unchanged",
+        async () => (await command("status")).controls.durability.value === wanted,
+      );
+      return `The durability is ${wanted}.`;
+    },
+  };
+}
+
 /** @type {Record<string, Action>} */
 export const ACTIONS = {
   transfer(state, target) {
@@ -183,7 +221,13 @@ export const ACTIONS = {
       confirm: "Transfer leadership",
       async run() {
         await command(`lead transfer ${node}`);
-        await until(`${name} is not the leader`, async () => (await command("status")).leader === node);
+        await until(`${name} is not the leader`, async () => {
+          if ((await command("status")).leader === node) return true;
+          // During the transfer there may be no leader to ask.
+          const seen = await command("lead status").catch(() => null);
+          if (!seen || seen.handing_to !== null || [null, node].includes(seen.leader)) return false;
+          throw new Error(`${name} did not become the leader: ${seen.last_transfer ?? "see the timeline"}.`);
+        });
         return `${name} is the leader.`;
       },
     };
@@ -203,31 +247,7 @@ export const ACTIONS = {
     };
   },
 
-  durability({ status: { durability } }) {
-    /** @type {[string, string][]} */
-    const options = [
-      ["disk", "disk"],
-      ["memory", "memory"],
-    ];
-    return {
-      title: "Set durability",
-      text: "Choose where an entry is stored before it commits. Lowering a level needs the role unsafe, because a power failure can then lose more acknowledged commands.",
-      fields: [
-        { name: "leader", label: "Leader", value: durability.leader, options },
-        { name: "follower", label: "Followers", value: durability.follower, options },
-      ],
-      confirm: "Set durability",
-      async run({ leader, follower }) {
-        const wanted = `${leader}/${follower}`;
-        await command(`lead set durability ${wanted}`);
-        await until(
-          "The durability is unchanged",
-          async () => (await command("status")).controls.durability.value === wanted,
-        );
-        return `The durability is ${wanted}.`;
-      },
-    };
-  },
+  durability: ({ status: { durability } }) => durabilityDialog(`${durability.leader}/${durability.follower}`, ""),
 
   solo(state, target) {
     const { node, name, solo } = memberOf(state, target);
@@ -325,6 +345,10 @@ export const ACTIONS = {
       confirm: "Add member",
       async run({ name, data, site, ...given }) {
         const control = given.control || data.replace(/\d+$/, (port) => String(Number(port) + 1));
+        for (const address of [data, control, given.catch_up || control]) {
+          const port = Number(address.split(":").at(-1));
+          if (!(port >= 1 && port <= PORT_MAX)) throw new Error(`The port of ${address} must be from 1 to ${PORT_MAX}.`);
+        }
         const node = await changeMember({
           do: "add",
           name: name || undefined,

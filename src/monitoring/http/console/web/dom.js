@@ -123,7 +123,7 @@ export function badge(tone, text) {
  * @returns {HTMLElement}
  */
 export function actionButton(name, label, target) {
-  return html("button", { "data-action": name, "data-target": target }, label);
+  return html("button", { "data-key": name, "data-action": name, "data-target": target }, label);
 }
 
 /**
@@ -134,7 +134,7 @@ export function actionButton(name, label, target) {
 export function table(columns, rows) {
   const head = html("tr", {}, ...columns.map((name) => html("th", { scope: "col" }, name)));
   const body = rows.map(({ id, cells }) =>
-    html("tr", { id }, ...cells.map((cell, index) => html("td", { "data-label": columns[index] }, ...cell))),
+    html("tr", { id, "data-key": id }, ...cells.map((cell, index) => html("td", { "data-label": columns[index] }, ...cell))),
   );
   return html("table", {}, html("thead", {}, head), html("tbody", {}, ...body));
 }

@@ -12,6 +12,8 @@
 /** @typedef {import("./api.js").Load} Load */
 
 const KEPT_MS = 5 * 60_000;
+/** The samples outlast a reload. A proxy may serve several nodes under one origin. */
+const STORAGE_KEY = `quorate-samples ${location.pathname}`;
 /** The leader times only some entries, so a quantile covers several readings. */
 const LATENCY_READINGS = 5;
 
@@ -36,7 +38,7 @@ function quantile(before, after, fraction) {
 
 export class History {
   /** @type {Sample[]} Oldest first. */
-  samples = [];
+  samples = JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "[]");
   /** @type {Load[]} The last readings of one process, oldest first. */
   #readings = [];
 
@@ -75,5 +77,6 @@ export class History {
    */
   #push(sample) {
     this.samples = [...this.samples.filter(({ time }) => time < sample.time && time >= sample.time - KEPT_MS), sample];
+    sessionStorage.setItem(STORAGE_KEY, JSON.stringify(this.samples));
   }
 }

@@ -18,6 +18,8 @@ import { timelineView } from "./timeline.js";
 /** @typedef {import("./dom.js").Tone} Tone */
 
 const REFRESH_MS = 1000;
+/** Values are marked as old after this long, although a request may still be answered. */
+const STALE_MS = 2500;
 const NOTICE_MS = 10_000;
 
 /** @type {Record<string, import("./chart.js").Chart>} */
@@ -45,6 +47,7 @@ const filter = /** @type {HTMLSelectElement} */ (byId("filter"));
 let state = null;
 /** @type {{since: number, reason: string} | null} Set while refreshing fails. */
 let outage = null;
+let answeredAt = Date.now();
 /** @type {number | null} The pointer's position in a chart. */
 let pointer = null;
 /** The number of the newest refresh. Answers to earlier ones are ignored. */
@@ -154,6 +157,7 @@ async function refresh() {
     const fetched = await fetchState();
     if (number !== refreshes) return;
     [state, outage] = [fetched, null];
+    answeredAt = Date.now();
     measurements.add(fetched);
   } catch (error) {
     if (number !== refreshes) return;
@@ -161,10 +165,17 @@ async function refresh() {
       forgetLogin();
       notify("warning", `You were logged out: ${error.message}`);
     } else {
-      outage = { since: outage?.since ?? Date.now(), reason: messageOf(error) };
+      outage = { since: answeredAt, reason: messageOf(error) };
       measurements.addGap();
     }
   }
+  draw();
+}
+
+/** @returns {void} */
+function markIfStale() {
+  if (outage || Date.now() - answeredAt < STALE_MS) return;
+  outage = { since: answeredAt, reason: "The node has not answered yet." };
   draw();
 }
 
@@ -230,6 +241,7 @@ for (const panel of Object.keys(CHARTS).map(byId)) {
 filter.addEventListener("change", draw);
 addEventListener("resize", drawCharts);
 addEventListener("hashchange", logInFromAddress);
+setInterval(markIfStale, REFRESH_MS / 4);
 
 await logInFromAddress();
 for (;;) {
