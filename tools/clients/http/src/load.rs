@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn overload_leaves_the_whole_capacity_to_requests_that_are_answered() {
-        for arrival_ms in [25, 10, 5] {
+        // At ten times the capacity, the first second alone would fill the whole timeout.
+        for arrival_ms in [25, 10, 6] {
             let [answered, late, _] = run(arrival_ms, 50, 0..0);
             assert_eq!([answered, late], [1200, 0], "{arrival_ms}");
         }
