@@ -715,6 +715,7 @@ def test_metrics_are_valid_and_documented(gateway, session):
     table = (ROOT / "docs/reference/http-gateway.md").read_text().split("\n## Metrics\n")[1]
     documented = {name for cell in re.findall(r"^\| (.*?) \|", table, re.M) for name in re.findall(r"`(\w+)`", cell)}
     assert set(re.findall(r"^# TYPE quorate_http_(\w+)", text, re.M)) == documented
+    assert set(re.findall(r"quorate_http_(\w+)", (ROOT / "tools/deploy/alerts.yml").read_text())) <= documented
     assert gateway.metric("sessions") == 1 and gateway.metric("responses_total") >= 2
     assert session.path not in text
 

@@ -99,9 +99,10 @@ fn check_page(group: &Group, address: &str) {
 fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
     for name in metric_names(&dashboard).union(&metric_names(&rules)) {
-        // Only a FIX gateway has the first, a host may deny reading the second, no request was slow or panicked,
+        // Only gateways have the first two, a host may deny reading the third, no request was slow or panicked,
         // nobody subscribes, and there is no edge and no location.
         if !name.starts_with("quorate_fix_")
+            && !name.starts_with("quorate_http_")
             && !name.ends_with("_error_seconds")
             && !name.ends_with("_slow_request_seconds")
             && !name.ends_with("_command_panic_info")
