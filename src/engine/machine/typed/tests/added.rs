@@ -69,7 +69,7 @@ fn nothing_changes_until_the_version_is_raised() {
 
 #[test]
 fn field_needs_a_new_version() {
-    assert_eq!(schema::<Newer>().can_read(&schema::<Older>()), Ok(()));
+    assert_eq!(schema::<Newer>().can_read(schema::<Older>()), Ok(()));
     assert!(schema::<Unversioned>().unreadable[0].contains("include it in VERSIONS"));
 }
 
