@@ -55,12 +55,14 @@ def test_whatever_the_service_returns_is_valid(orders, document):
 
 def test_whatever_the_client_refuses_is_invalid(orders, document):
     wrong = [{"quantity": 2**32}, {"quantity": -1}, {"quantity": None}, {"expires": 2**64}, {"side": "Hold"}]
-    wrong += [{"price": 1.5}, {"id": [256]}, {"allocations": {"x": 1}}, {"allocations": {"1": "x"}}, {"other": 1}]
+    wrong += [{"price": 1.5}, {"id": [256]}, {"allocations": {"x": 1}}, {"allocations": {"1": "x"}}]
     reduce = {"id": [], "from": 1, "to": 0}
     commands = [{"Place": order(**changes)} for changes in wrong]
     commands += [{}, "Place", {"Pong": None}, {"Place": order(), "Reduce": reduce}, {"Reduce": {"id": []}}]
+    # An order is also part of a reply, so the document lets it gain fields.
+    commands.append({"Reduce": reduce | {"other": 1}})
     pong = {"time": 1, "load": 0.5, "nonce": 1, "range": [-128, "a"]}
-    wrong = [{"load": "1"}, {"nonce": -1}, {"nonce": "x"}, {"range": [128, "a"]}, {"range": [1, "ab"]}, {"range": [1]}]
+    wrong = [{"load": "x"}, {"nonce": -1}, {"nonce": "x"}, {"range": [128, "a"]}, {"range": [1, "ab"]}, {"range": [1]}]
     replies = [{"Pong": pong | changes} for changes in wrong]
     schema = quorate.Schema(patient(orders))
     assert is_valid(document, "reply", {"Pong": pong}) and schema.encode("reply", {"Pong": pong})
