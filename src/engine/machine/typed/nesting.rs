@@ -28,7 +28,7 @@ pub(super) fn decode<T: DeserializeOwned>(
     }
 }
 
-/// Decodes a message again, after a first attempt has left `rest` over.
+/// Decodes a message again, with `rest`, the bytes that follow its fields, as its trailer.
 #[cold]
 #[inline(never)]
 pub(super) fn with_trailer<T: DeserializeOwned>(

@@ -374,7 +374,7 @@ impl Keys {
         self.count > 0 && (is_late || self.has_expired_key(lifetime_ns))
     }
 
-    /// Advances the clock, and removes some expired keys. A lease starts again if `renews` says so.
+    /// Advances the clock, and removes some expired keys. A lease is renewed if `renews` returns true.
     pub(super) fn tick(
         &mut self,
         time: Timestamp,

@@ -69,7 +69,7 @@ impl Source {
     }
 }
 
-/// Whoever can change the key set on its way can act as any identity.
+/// An attacker who changes the key set in transit can act as any identity.
 fn url(text: &str) -> Result<Uri, String> {
     let url: Uri = text.parse().map_err(|error| format!("expected a URL: {error}"))?;
     match url.scheme_str() {
