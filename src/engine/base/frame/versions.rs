@@ -103,7 +103,7 @@ pub enum ApplyStop {
         change: &'static str,
     },
     /// A new cluster would store data that it cannot read.
-    #[error("the service has types that can be written but not read: {0}. Change these types")]
+    #[error("the service has types that it could not read back: {0}")]
     UnreadableTypes(&'static str),
     /// The build would give wrong results in silence. The text says why, and what to change.
     #[error("{0}")]

@@ -44,7 +44,7 @@ thread_local! {
 /// ```
 ///
 /// A Rust client or subscriber whose types lack the field skips it. In JSON it is a key that a request may leave
-/// out, and that is `null` while the field is empty. A request that sets it is rejected with
+/// out, and that is absent while the field is empty. A request that sets it is rejected with
 /// [`UNKNOWN_MESSAGE`](super::UNKNOWN_MESSAGE) before `VERSION` is in force.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Added<const VERSION: u32, T>(Since<VERSION, T>);

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{Schema, Shape, printable};
+use super::{Member, Schema, Shape, printable};
 use crate::typed::added::trailer::{Trailer, Unknown};
 
 /// The deepest nesting of shapes in one message.
@@ -186,10 +186,7 @@ impl<'a> Decoder<'a> {
             }
             Shape::Array(length, item) => self.items(*length, item, depth),
             Shape::Tuple(items) => items.iter().map(|item| self.value(item, depth)).collect(),
-            Shape::Struct(fields) => {
-                let fields = fields.iter();
-                fields.map(|f| Ok((self.text(&f.name)?, self.value(&f.shape, depth)?))).collect()
-            }
+            Shape::Struct(fields) => self.fields(fields, depth),
             Shape::Map(key, value) => {
                 let mut entries = Map::new();
                 for _ in 0..self.take::<u64>()? {
@@ -218,6 +215,19 @@ impl<'a> Decoder<'a> {
             }
             _ => self.primitive(shape),
         }
+    }
+
+    /// Leaves out an empty `Added` field, so that an old message has the same JSON in every build.
+    fn fields(&mut self, fields: &[Member], depth: usize) -> Decoded {
+        let mut object = Map::new();
+        for field in fields {
+            let name = self.text(&field.name)?;
+            let value = self.value(&field.shape, depth)?;
+            if !(value.is_null() && matches!(field.shape, Shape::Added(..))) {
+                object.insert(name, value);
+            }
+        }
+        Ok(object.into())
     }
 
     fn items(&mut self, length: usize, item: &Shape, depth: usize) -> Decoded {

@@ -256,6 +256,7 @@ impl<'a> Writer<'a> {
 
 const UNSIGNED: &str = "^[0-9]+$";
 const SIGNED: &str = "^-?[0-9]+$";
+const FLOAT: &str = r"^(NaN|-?Infinity|-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?)$";
 
 fn primitive(shape: &Shape) -> Value {
     let integer = |min: i64, max: u64| json!({ "type": "integer", "minimum": min, "maximum": max });
@@ -275,7 +276,7 @@ fn primitive(shape: &Shape) -> Value {
         Shape::U128 => json!({ "type": ["integer", "string"], "minimum": 0, "pattern": UNSIGNED }),
         Shape::I128 => json!({ "type": ["integer", "string"], "pattern": SIGNED }),
         Shape::F32 | Shape::F64 => {
-            json!({ "type": ["number", "string"], "pattern": "^(NaN|-?Infinity)$" })
+            json!({ "type": ["number", "string"], "pattern": FLOAT })
         }
         Shape::Char => json!({ "type": "string", "minLength": 1, "maxLength": 1 }),
         Shape::String => json!({ "type": "string" }),

@@ -42,12 +42,19 @@ fn each_build_reads_the_other_inside_a_list() {
     assert_eq!(Message::decode(&bytes), Some(old_trades()));
 
     let schema = schema::<Newer>();
-    let text = r#"[[{"price":1,"venue":null},{"price":2,"venue":"XETR"}],9]"#;
+    let text = r#"[[{"price":1},{"price":2,"venue":"XETR"}],9]"#;
     assert_eq!(schema.decode(&schema.command, &bytes).unwrap(), text.parse::<Value>().unwrap());
     assert_eq!(schema.encode(&schema.command, text).unwrap(), bytes);
     assert_eq!(Message::from_text(text), Ok(trades(2)));
-    let without = schema.encode(&schema.command, r#"[[{"price":1},{"price":2}],9]"#);
-    assert_eq!(without.unwrap(), encode(&old_trades()));
+    let empty = schema.encode(&schema.command, r#"[[{"price":1,"venue":null},{"price":2}],9]"#);
+    assert_eq!(empty.unwrap(), encode(&old_trades()));
+}
+
+#[test]
+fn old_message_has_the_same_json_in_both_builds() {
+    let bytes = encode(&old_trades());
+    let json = |schema: &Schema| schema.decode(&schema.command, &bytes).unwrap();
+    assert_eq!(json(schema::<Newer>()), json(schema::<Older>()));
 }
 
 #[test]
@@ -168,6 +175,7 @@ impl Type {
                         let own = if *since <= writer { &value[&name] } else { &Value::Null };
                         (name, field.seen(own, writer, reader))
                     })
+                    .filter(|(_, field)| !field.is_null())
                     .collect(),
             ),
             _ => value.clone(),
