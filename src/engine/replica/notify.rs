@@ -27,7 +27,7 @@ pub(super) struct Notifier {
     pub(super) wake_control: bool,
     pub(super) wake_sync: bool,
     wake_control_at: Nanos,
-    out_of_segments: bool,
+    pub(super) out_of_segments: bool,
     /// The last leadership that was reported to control with `LeadershipSeen`.
     leadership_reported: Leadership,
     foreign_version_reported: bool,

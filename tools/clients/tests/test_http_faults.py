@@ -9,7 +9,19 @@ from dataclasses import replace
 
 import pytest
 from conftest import code_blocks, eventually
-from http_support import GUIDE, Session, events, paused, post, problem, start_cluster, start_gateway, transfer
+from http_support import (
+    GUIDE,
+    Session,
+    balance,
+    events,
+    new_account,
+    paused,
+    post,
+    problem,
+    start_cluster,
+    start_gateway,
+    transfer,
+)
 
 from cluster import PATIENCE_S
 from http_gateway import BROKEN
@@ -229,3 +241,55 @@ def test_each_command_applies_once_and_streams_stay_whole(tmp_path, proxy, kind)
         wait_until(lambda: all(len(follower.messages) >= len(logged) for follower in followers))
         for follower in followers:
             assert follower.messages == list(enumerate(logged, 1))
+
+
+@contextlib.contextmanager
+def small_disk(directory):
+    directory.mkdir()
+    if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "none", directory], check=False).returncode != 0:
+        pytest.skip("this user cannot mount a file system")
+    try:
+        yield directory
+    finally:
+        subprocess.run(["umount", "--lazy", directory], check=True)
+
+
+def test_full_disk_refuses_commands_at_once_and_queries_go_on(tmp_path):
+    settings = [
+        "group.segment_bytes=131072",
+        "group.window_bytes=65536",
+        "group.command_bytes_max=4096",
+        "disk.allow_tmpfs=true",
+        "disk.low_bytes=2097152",
+        "disk.full_bytes=524288",
+    ]
+    with (
+        small_disk(tmp_path / "group") as disk,
+        start_cluster("payments", tmp_path, *settings) as cluster,
+        start_gateway(cluster, timeout="5s") as gateway,
+        start_gateway(cluster) as unused,
+    ):
+        alice = gateway.caller("alice")
+        source = new_account(alice, 100)
+        command = transfer(source, new_account(alice, 0), 1)
+        assert balance(alice, source) == "100"
+        assert unused.caller("bob").call("GET", "/readyz").status == 200
+        with contextlib.suppress(OSError), open(disk / "filler", "wb", buffering=0) as filler:
+            while True:
+                filler.write(bytes(4096))
+
+        # Refused transfers fill the segments that the nodes have prepared.
+        def refusal(key):
+            return alice.once("POST", "/commands", transfer(0, 0, 1), {"Idempotency-Key": str(key)})
+
+        with ThreadPoolExecutor(16) as pool:
+            batches = (pool.map(refusal, range(first, first + 64)) for first in range(0, 200_000, 64))
+            assert any("lacks disk space" in response.text for batch in batches for response in batch)
+        eventually(lambda: "lacks disk space" in unused.caller("bob").once("GET", "/readyz").text)
+        eventually(lambda: "lacks disk space" in refusal("late").text)
+        assert problem(refusal("late")) == "503 unavailable repeat"
+        assert balance(alice, source) == "100"
+
+        (disk / "filler").unlink()
+        assert post(alice, command).json == "99"
+        assert unused.caller("bob").call("GET", "/readyz").status == 200

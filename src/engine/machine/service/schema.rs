@@ -64,6 +64,13 @@ pub const KEYS_QUERY: &[u8] =
 /// The answer if so.
 pub const KEYS_ANSWER: &[u8] = b"quorate keys 1\n";
 
+/// The query whether the leader refuses commands for lack of disk space. The service never sees it, because it
+/// is also an [`ADMISSION_QUERY`].
+pub const SPACE_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?\xFF\xFF\xFF\xFF\xFF\xFFspace?";
+/// The answer if so.
+pub const NO_SPACE_ANSWER: &[u8] = b"quorate no space\n";
+
 /// The schema of this build.
 pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     /// The form in which it is recorded.

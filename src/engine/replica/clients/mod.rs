@@ -76,6 +76,7 @@ use quorate_base::quotas::SessionQuotas;
 use quorate_base::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::HotLog;
+use quorate_machine::service::schema::{NO_SPACE_ANSWER, SPACE_QUERY};
 use quorate_machine::service::{CloseReason, Reply, Service};
 use quorate_machine::session::{NameRefusal, Outcome, SessionInfo};
 use quorate_transport::auth::proof::HelloProof;
@@ -977,7 +978,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         message.payload.copy_to(question);
         let mut reply = Reply::new(space);
         let asked = Asked { id: QueryId { number: number.0, ..id }, request: question };
-        let answered = self.serving.queries.answer(&mut self.state, at, asked, &mut reply);
+        let mut answered = self.serving.queries.answer(&mut self.state, at, asked, &mut reply);
+        // The replicated state does not know of this node's disk.
+        if self.notifier.out_of_segments
+            && question == SPACE_QUERY
+            && self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0
+        {
+            reply.truncate(0);
+            answered.result = reply.write(NO_SPACE_ANSWER);
+        }
         let (kind, code) = match answered.result {
             Ok(()) => (AnswerKind::Applied, 0),
             Err(rejection) => (AnswerKind::Rejected, rejection.0),

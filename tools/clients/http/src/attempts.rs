@@ -8,7 +8,6 @@ use quorate_sdk::client::shared::{Client, ClientError, Operation, Pending, Respo
 use tokio::time::Instant;
 
 use crate::problem::{Kind, Problem};
-use crate::readiness;
 
 /// The first attempt, and three repetitions.
 const ATTEMPTS_MAX: u8 = 4;
@@ -40,9 +39,6 @@ impl Failure {
     }
 
     pub fn of(error: &ClientError, obstacle: Option<Obstacle>, refusal: Option<Refusal>) -> Self {
-        if obstacle == Some(Obstacle::NoSpace) {
-            readiness::note_no_space();
-        }
         let kind = match (error, obstacle, refusal) {
             (ClientError::AppliedEarlier(entry), ..) => {
                 return Kind::ReplyGone.because(error).with("sequence", entry.0.to_string()).into();

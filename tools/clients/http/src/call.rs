@@ -120,7 +120,10 @@ impl Call {
             // A proxy then tries another gateway at once.
             gateway.schemas.check_reachable()?;
             let quota = match purpose {
-                Purpose::Change => &caller.identity.changes,
+                Purpose::Change => {
+                    gateway.readiness.check_space()?;
+                    &caller.identity.changes
+                }
                 Purpose::Query => &caller.identity.queries,
             };
             Ok((quota.try_take()?, caller.identity))

@@ -15,7 +15,7 @@ use crate::identity::Quota;
 use crate::load::Load;
 use crate::metrics::Metrics;
 use crate::options::ServeOptions;
-use crate::readiness::Readiness;
+use crate::readiness::{self, Readiness};
 use crate::schemas::Schemas;
 use crate::single::SharedSession;
 use crate::streams::{self, SharedStreams, Taps};
@@ -75,6 +75,7 @@ impl Gateway {
             warned_at: Mutex::default(),
         });
         tokio::spawn(Arc::clone(&gateway).keep_up());
+        tokio::spawn(readiness::watch_space(Arc::clone(&gateway)));
         Ok(gateway)
     }
 

@@ -84,6 +84,11 @@ impl Load {
         Self(Arc::new(Mutex::new(Queue::new(timeout, Instant::now()))))
     }
 
+    /// Whether a request has been in progress for longer than `patience`.
+    pub fn is_waiting(&self, patience: Duration) -> bool {
+        lock(&self.0).began.values().next().is_some_and(|at| at.elapsed() > patience)
+    }
+
     pub fn admit(&self, owner: Owner) -> Result<Admitted, Problem> {
         let ticket = lock(&self.0).begin(owner, Instant::now()).ok_or_else(|| {
             Kind::Limit.because("the cluster is overloaded, so this request was not sent")

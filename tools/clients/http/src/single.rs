@@ -25,7 +25,7 @@ impl SharedSession {
         Self { config, channel, client: Mutex::default() }
     }
 
-    fn client(&self) -> Client {
+    pub fn client(&self) -> Client {
         let mut slot = lock(&self.client);
         let usable = slot.take().map(|(client, _)| client).filter(|it| it.stop_cause().is_none());
         let client = usable.unwrap_or_else(|| self.channel.unconnected(self.config.clone()));
