@@ -278,16 +278,20 @@ def test_full_disk_refuses_commands_at_once_and_queries_go_on(tmp_path):
             while True:
                 filler.write(bytes(4096))
 
-        # Refused transfers fill the segments that the nodes have prepared.
-        def refusal(key):
-            return alice.once("POST", "/commands", transfer(0, 0, 1), {"Idempotency-Key": str(key)})
+        # The nodes have prepared a few segments, which another client fills.
+        def is_refused():
+            with contextlib.suppress(RuntimeError):
+                cluster.run("drive", "--payload=4000", "--rates=100", "--seconds=1", "--timeout=1", "--allow-rejections")
+            assert balance(alice, source) == "100"
+            return "lacks disk space" in unused.caller("bob").once("GET", "/readyz").text
 
-        with ThreadPoolExecutor(16) as pool:
-            batches = (pool.map(refusal, range(first, first + 64)) for first in range(0, 200_000, 64))
-            assert any("lacks disk space" in response.text for batch in batches for response in batch)
-        eventually(lambda: "lacks disk space" in unused.caller("bob").once("GET", "/readyz").text)
-        eventually(lambda: "lacks disk space" in refusal("late").text)
-        assert problem(refusal("late")) == "503 unavailable repeat"
+        def refusal(caller):
+            return caller.once("POST", "/commands", transfer(source, source, 1), {"Idempotency-Key": "self"})
+
+        eventually(is_refused)
+        assert problem(refusal(unused.caller("bob"))) == "503 unavailable repeat"
+        # Nobody probes this gateway, so it learns from a command that waits.
+        eventually(lambda: "lacks disk space" in refusal(alice).text)
         assert balance(alice, source) == "100"
 
         (disk / "filler").unlink()
