@@ -22,7 +22,7 @@ use super::apply::Applier;
 use super::apply::output::OutputTap;
 use super::clients::{Clients, Serving};
 use super::cluster::ClusterConfig;
-use super::counters::Counters;
+use super::counters::{Counters, share_applied};
 use super::follower::transfer_state::LogTransfer;
 use super::follower::{FollowerPart, Following};
 use super::leader::{LeaderPart, Leading};
@@ -37,7 +37,7 @@ use quorate_base::link::{
 };
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{
-    Applied, Commit, CutEpoch, Durable, Leadership, Nanos, Position, Timestamp,
+    Applied, Commit, CutEpoch, Durable, Leadership, Nanos, NodeId, Position, Timestamp,
 };
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::HotLog;
@@ -45,6 +45,7 @@ use quorate_machine::service::{Role, Service};
 use quorate_machine::session::State;
 use quorate_transport::auth::proof::HelloProof;
 use quorate_transport::channel::claimant::Claimant;
+use quorate_transport::channel::local_read::{CommitAnswer, CommitQuestion};
 use quorate_transport::stream::datagram::HELLO_NAME_BYTES_MAX;
 use quorate_transport::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, FLAG_OFFERS_AEGIS, FLAG_OWN_KEY, MatchAnswer,
@@ -83,6 +84,43 @@ pub(super) enum Work {
     /// The disk failed, applying has stopped, or the node is shutting down. Nothing is accepted or
     /// acknowledged.
     Halted,
+}
+
+impl Work {
+    #[inline]
+    fn is_halted(&self) -> bool {
+        matches!(self, Self::Halted)
+    }
+
+    /// The current leader, as far as the node `own` knows.
+    #[inline]
+    pub(super) fn leader(&self, own: NodeId) -> Option<NodeId> {
+        match self {
+            Self::Leader(leading) if leading.over => None,
+            Self::Leader(_) => Some(own),
+            Self::Follower(following) => Some(following.leader()),
+            Self::Idle | Self::LogSync(_) | Self::Halted => None,
+        }
+    }
+
+    /// Whether this node leads an open term that takes new entries.
+    #[inline]
+    pub(super) fn may_append(&self, now: Nanos) -> bool {
+        matches!(self, Self::Leader(leading)
+            if leading.opened && !leading.pauses() && leading.accepts(now))
+    }
+
+    /// The leader's address, if this node is a follower and has heard it within the leader timeout.
+    pub(super) fn live_leader_address(
+        &self,
+        now: Nanos,
+        settings: &CoreSettings,
+    ) -> Option<SocketAddr> {
+        let Self::Follower(following) = self else { return None };
+        let index = settings.index_of(following.leader())?;
+        let heard = following.hears(now, settings.leader_timeout_ns);
+        heard.then(|| settings.peers[index].address)
+    }
 }
 
 /// The replication state machine of one node, run by the core thread.
@@ -155,6 +193,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         assert!(own < settings.peers.len());
         let provisional = settings.identity.provisional;
         let cluster = ClusterConfig::new(&mut settings, &state);
+        let notifier = Notifier::new(link.to_control.clone(), wakers);
         let mut core = Self {
             settings,
             network,
@@ -178,7 +217,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             serving,
             applier: Applier::default(),
             cluster,
-            notifier: Notifier::new(wakers),
+            notifier,
             counters_due: Nanos(0),
         };
         core.counters.replayed_timer_failures = core.state.timer_failures().total;
@@ -187,8 +226,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         core.counters.replayed_rejected_results =
             core.state.effects().outbox.rejected_results().map_or(0, |(count, ..)| count);
         core.share_positions();
-        core.share_applied();
-        core.share_durability();
+        share_applied(&core.shared, core.applied, &core.state);
+        core.cluster.share_durability(&core.shared);
         // The catch-up transport needs the generation to serve repairs before any election.
         core.publish_role();
         core.find_list();
@@ -202,8 +241,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub fn step(&mut self, now: Now) -> usize {
         let before = self.settings.mutants.asserts_hot_path().then(|| self.observe());
         self.serving.locals.cycle_begins(now.at);
-        let quiet =
-            !self.as_follower.is_truncating() && self.list_is_reported() && !self.has_mail();
+        let quiet = !self.as_follower.is_truncating()
+            && self.cluster.listed.is_reported(&self.log)
+            && !self.has_mail();
         let mut work = if quiet { 0 } else { self.receive_messages(now) };
         if self.as_follower.is_truncating() {
             // The log must not change until the sync thread has finished the truncation. Statuses
@@ -214,7 +254,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         } else {
             work += self.work(now);
         }
-        self.wake_others(now);
+        self.applier.output.announce();
+        self.notifier.wake_others(now.at);
         if let Some(before) = before {
             self.assert_cycle(&before);
         }
@@ -232,7 +273,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Idle | Work::LogSync(_) | Work::Halted => 0,
         };
         work += self.apply_committed(now);
-        self.report_locations();
+        self.cluster.placed.report(
+            &self.state,
+            &self.work,
+            self.fence,
+            &self.link.to_locations,
+            &mut self.notifier,
+        );
         if matches!(self.work, Work::Leader(_)) {
             work += self.serve_outgoing(now);
             work += self.transmit_channels(now);
@@ -248,16 +295,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn housekeeping(&mut self, now: Now) {
         self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
         self.retire_segments();
-        self.renew_rests();
-        self.rests_from_queries(now); // a rest that is over must not remain a deadline
+        self.applier.renew_rests(self.applied, self.commit);
+        // A rest that is over must not remain a deadline.
+        self.serving.queries.rests(now.at, &self.work, &self.settings);
         self.publish_counters();
         self.publish_service_counters();
-        self.publish_usage(now);
-        self.publish_fix_sessions(now);
-        self.take_key_census();
-        self.report_held_hash();
+        self.cluster.limits.publish_usage(now.at, &mut self.state);
+        self.cluster.fix.publish(now.at, &mut self.state);
+        if let Some(census) = self.serving.identities.census() {
+            census.step(&self.work, &self.clients, self.state.sessions());
+        }
+        self.applier.hash_reports.report_held(&mut self.notifier);
         self.report_idle_hash(now);
-        self.record_checkpoint(now, false);
+        self.applier.record_checkpoint(now.at, self.applied, &self.state, false);
         self.record_schema(now);
         self.follow_identities(now);
     }
@@ -267,16 +317,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub fn deadlines(&self) -> Deadlines {
         let role = match &self.work {
             Work::Leader(_) => self.leader_deadlines(),
-            Work::Follower(_) => self.follower_deadlines(),
+            Work::Follower(following) => following.deadlines(&self.as_follower.receiver),
             Work::Idle | Work::LogSync(_) | Work::Halted => Deadlines::default(),
         };
         let wake = self.notifier.pending_wake();
-        let slack = if self.is_copying_fix_sessions() { 0 } else { COUNTERS_SOFT_NS };
+        let slack = if self.cluster.fix.is_copying() { 0 } else { COUNTERS_SOFT_NS };
         let counters = Some(self.counters_due.plus(slack));
-        let placed = self.has_more_locations().then_some(self.notifier.next_wake());
+        let placed = self.cluster.placed.has_more(&self.state).then_some(self.notifier.next_wake());
         let soft = [role.soft, wake, placed, counters].into_iter().flatten().min();
-        let (reads, rest) = (self.serving.locals.deadline(), self.serving.queries.rest_until);
-        let sharp = [role.sharp, reads, rest, self.rest_deadline()].into_iter().flatten().min();
+        let reads = self.serving.locals.deadline();
+        let queries = self.serving.queries.rest_until;
+        let applying = self.applier.rest_deadline(&self.work);
+        let sharp = [role.sharp, reads, queries, applying].into_iter().flatten().min();
         Deadlines { sharp, soft }
     }
 
@@ -318,7 +370,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.log.add_segment(segment.base, segment.memory).is_ok(),
                 "the allocator prepares segments in order"
             );
-            self.segment_available();
+            self.notifier.segment_available();
         }
         while let Some(message) = mail(&self.link.from_sync) {
             work += 1;
@@ -351,7 +403,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             work += 1;
             self.take_chunk(chunk);
         }
-        self.continue_truncation();
+        self.as_follower.continue_truncation(
+            self.applied,
+            &self.link.to_sync,
+            &self.shared,
+            &mut self.notifier,
+        );
         work
     }
 
@@ -362,14 +419,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if epoch == self.as_follower.cut_epoch {
                     self.durable = self.durable.max(durable);
                     assert!(self.durable.0 <= self.log.tail().position, "durable beyond the log");
-                    self.reached(Stage::Durable, self.durable.0);
+                    self.stages.reached(Stage::Durable, self.durable.0, &self.shared);
                 }
             }
             SyncToCore::CutDone { epoch } => self.finish_truncation(epoch, now),
             SyncToCore::Failed => {
                 self.notify_clients_of_leadership_end(now);
                 self.halt();
-                self.event(CoreEvent::DiskFailed);
+                self.notifier.event(CoreEvent::DiskFailed);
             }
         }
     }
@@ -388,14 +445,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.fence = leadership;
                     self.publish_role();
                 }
-                self.notify_control(CoreToControl::Fenced {
+                self.notifier.send(CoreToControl::Fenced {
                     leadership: self.fence,
-                    recency: self.recency(),
+                    recency: recency(&self.log),
                     durable: self.durable,
                 });
             }
             // Control may have sent these before it learned of the halt.
-            ControlToCore::Lead(_) | ControlToCore::Follow { .. } if self.is_halted() => {}
+            ControlToCore::Lead(_) | ControlToCore::Follow { .. } if self.work.is_halted() => {}
             ControlToCore::Lead(leadership) => self.start_leading(leadership, now),
             ControlToCore::Follow { leadership, leader } => {
                 self.start_following(leadership, leader, now);
@@ -403,7 +460,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::MayLackCommitted => self.as_leader.may_lack_committed = true,
             ControlToCore::Covered(by) => self.on_covered(by, now),
             ControlToCore::MayAckMemory(may) => self.may_ack_memory = may,
-            ControlToCore::Locate { node, address } => self.locate(node, address),
+            ControlToCore::Locate { node, address } => {
+                self.cluster.listed.locate(
+                    node,
+                    address,
+                    &mut self.settings.peers,
+                    &mut self.network,
+                );
+            }
             ControlToCore::Admitted => self.provisional = false,
             ControlToCore::HandOver { to } => self.start_leadership_transfer(to, now),
             ControlToCore::KeepLead => self.resume_leading(),
@@ -414,17 +478,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 let progress = (self.applied.0, self.as_follower.cut_epoch);
                 let answer =
                     self.cluster.history.compare(&self.log, &self.state, progress, &theirs);
-                self.notify_control(CoreToControl::HistoryCompared(answer));
+                self.notifier.send(CoreToControl::HistoryCompared(answer));
             }
             ControlToCore::RaiseDurability { to, by } => self.raise_durability(to, by, now),
             ControlToCore::Propose { record, tail, cause, by } => {
                 self.propose(record, tail, &cause, by, now);
             }
-            ControlToCore::Resolve(record) => self.resolve(record),
+            ControlToCore::Resolve(record) => {
+                self.applier.resolve(record, &mut self.state, &mut self.work);
+            }
             ControlToCore::Identities => self.on_identity_message(now),
             ControlToCore::FixOperations => self.append_fix_operations(now),
             ControlToCore::GiveUp => self.give_up(),
-            ControlToCore::Weigh { node, to_vote } => self.report_member_progress(node, to_vote),
+            ControlToCore::Weigh { node, to_vote } => {
+                if let Work::Leader(leading) = &mut self.work
+                    && let Some(progress) =
+                        leading.member_progress(node, to_vote, self.commit, &self.settings)
+                {
+                    self.notifier.send(CoreToControl::Weighed(progress));
+                }
+            }
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),
             ControlToCore::RaiseVersion { version, by } => self.raise_version(version, by, now),
             ControlToCore::RaiseLimit { id, value, by } => self.raise_limit(id, value, by, now),
@@ -438,7 +511,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             ControlToCore::Rejoin { number } => self.rejoin(number, now),
             ControlToCore::MatchQuestion { asker, question } => {
-                self.on_match_question(asker, &question);
+                let answer = self.work.answer_match_question(
+                    asker,
+                    &question,
+                    &self.log,
+                    self.fence,
+                    self.commit,
+                );
+                self.notifier.transfer(answer);
             }
             ControlToCore::LeaderCommitted { leadership, commit } => {
                 self.on_leader_committed(leadership, commit);
@@ -446,20 +526,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::RejectQuery(id) => self.serving.queries.reject(now.at, id),
             ControlToCore::Stop => {
                 self.halt();
-                self.record_checkpoint(now, true);
-                self.notify_control(CoreToControl::Stopped {
-                    tail: self.log.tail(),
-                    commit: self.commit,
-                });
+                self.applier.record_checkpoint(now.at, self.applied, &self.state, true);
+                self.notifier
+                    .send(CoreToControl::Stopped { tail: self.log.tail(), commit: self.commit });
             }
         }
-    }
-
-    /// The leadership of the last entry and the end of the log, which elections compare (Raft §5.4.1).
-    fn recency(&self) -> Recency {
-        let tail = self.log.tail().position;
-        let last = self.log.last_leadership();
-        Recency { last, tail: quorate_base::types::Tail(tail) }
     }
 
     /// Stops leading or following. The log is not changed.
@@ -471,7 +542,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.serving.forwarding.clear();
         self.stages.leave_role();
-        if !self.is_halted() {
+        if !self.work.is_halted() {
             self.work = Work::Idle;
         }
         self.publish_role();
@@ -486,10 +557,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && self.log.tail().position == self.entered_at
     }
 
-    fn is_halted(&self) -> bool {
-        matches!(self.work, Work::Halted)
-    }
-
     pub(super) fn halt(&mut self) {
         self.leave_role();
         self.work = Work::Halted;
@@ -500,7 +567,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut received = 0;
         let mut batches = RECEIVE_BATCHES_MAX;
         while batches > 0 {
-            let batch = self.poll_network();
+            let batch = self.clients.poll(&mut self.network);
             for index in 0..batch {
                 self.on_datagram(index, now);
             }
@@ -518,25 +585,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         received
     }
 
-    /// Receives a batch, without overwriting commands that are still waiting in the network's memory.
-    #[inline(always)]
-    fn poll_network(&mut self) -> usize {
-        if self.clients.channels.borrows_input() {
-            if let Some(batch) = self.network.poll_keeping() {
-                return batch;
-            }
-            self.clients.channels.recall_input(&self.network.lent());
-        }
-        self.network.poll()
-    }
-
     #[inline(never)]
     fn on_datagram(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         self.counters.bytes_received += bytes.len() as u64;
         let (header, kind, body) = match parse(bytes, self.settings.group) {
             Ok((header, kind, body)) => (*header, kind, body),
-            Err(error) => return self.refuse_datagram(error),
+            Err(error) => return self.notifier.refuse_datagram(error, &mut self.counters),
         };
         if header.flags & FLAG_LANE != 0 {
             if !matches!(self.work, Work::Leader(_)) {
@@ -575,7 +630,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.on_local_query(index, now);
         }
         // The rest is peer traffic. It must come from the listed address of the node that it names.
-        let Some(peer) = self.peer(&header, from) else {
+        let Some(peer) = self.settings.sender_index(&header, from) else {
             self.counters.dropped_garbage += 1;
             return self.meet_leader(kind, &header, from);
         };
@@ -585,7 +640,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         if leadership > self.fence {
-            return self.newer_leadership(leadership, kind, &header);
+            self.counters.dropped_stale += 1;
+            return self.notifier.newer_leadership(leadership, kind, &header);
         }
         match kind {
             DatagramKind::Data => {
@@ -602,12 +658,27 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     );
                 }
             }
-            DatagramKind::Heartbeat => self.on_heartbeat(now, &header),
+            DatagramKind::Heartbeat => {
+                if let Work::Follower(following) = &mut self.work {
+                    following.on_heartbeat(
+                        now.at,
+                        &header,
+                        &mut self.as_follower.receiver,
+                        &mut self.counters,
+                    );
+                }
+            }
             DatagramKind::Nak => {
                 let mut ranges = NakCopy::default();
                 let count = ranges.take(body);
                 self.on_nak(now, peer, &ranges.ranges[..count]);
-                self.overhear_nak(now, &ranges.ranges[..count]);
+                if let Work::Follower(following) = &self.work {
+                    following.overhear_nak(
+                        now.at,
+                        &ranges.ranges[..count],
+                        &mut self.as_follower.receiver,
+                    );
+                }
             }
             DatagramKind::Status => {
                 if let Ok((status, _)) = StatusBody::read_from_prefix(body) {
@@ -616,7 +687,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.counters.dropped_garbage += 1;
                 }
             }
-            DatagramKind::Gone => self.on_gone(&header, now),
+            DatagramKind::Gone => {
+                if let Work::Follower(following) = &mut self.work {
+                    following.on_gone(
+                        now.at,
+                        &header,
+                        &self.as_follower.receiver,
+                        &self.log,
+                        &mut self.notifier,
+                    );
+                }
+            }
             DatagramKind::MatchRequest => {
                 if let Ok((question, _)) = MatchRequest::read_from_prefix(body) {
                     self.on_match_request(now, peer, &question);
@@ -627,22 +708,32 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.on_match_answer(now, &answer);
                 }
             }
-            DatagramKind::Welcome | DatagramKind::Refuse => self.answer_forwarded(index, now),
-            DatagramKind::CommitQuestion => self.on_commit_question(index, now, peer),
-            DatagramKind::CommitAnswer => self.on_commit_answer(index, peer),
+            DatagramKind::Welcome | DatagramKind::Refuse => {
+                let leader = self.work.live_leader_address(now.at, &self.settings);
+                self.serving.forwarding.relay_answer(
+                    index,
+                    leader,
+                    self.settings.group,
+                    &mut self.network,
+                    &mut self.counters,
+                );
+            }
+            DatagramKind::CommitQuestion => {
+                if let Ok((question, _)) = CommitQuestion::read_from_prefix(body) {
+                    self.note_asker(now, peer, question.number.get());
+                } else {
+                    self.counters.dropped_garbage += 1;
+                }
+            }
+            DatagramKind::CommitAnswer => match CommitAnswer::read_from_prefix(body) {
+                Ok((answer, _)) => self.on_commit_answer(peer, &answer),
+                Err(_) => self.counters.dropped_garbage += 1,
+            },
             DatagramKind::Hello | DatagramKind::Redirect => self.counters.dropped_garbage += 1,
             DatagramKind::LocalQuery | DatagramKind::LocalAnswer => {
                 self.counters.dropped_garbage += 1;
             }
         }
-    }
-
-    /// Index of the sending node, if it is another member and sends from its own address.
-    fn peer(&self, header: &DatagramHeader, from: SocketAddr) -> Option<usize> {
-        let node = header.node()?;
-        let index = self.settings.index_of(node)?;
-        let known = self.settings.peers[index].address == from;
-        (known && node != self.settings.identity.node).then_some(index)
     }
 
     /// Planted bug: a status message of an older term is accepted.
@@ -673,7 +764,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         assert!(commit >= self.commit, "commit never goes back");
         assert!(commit.0 <= self.log.tail().position, "commit stays within what is verified");
         self.commit = commit;
-        self.reached(Stage::Quorum, commit.0);
+        self.stages.reached(Stage::Quorum, commit.0, &self.shared);
         self.share_positions();
     }
 
@@ -685,7 +776,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 // The allocator is hundreds of segments behind. Leak this one: unmapping it here
                 // would stall the core.
                 mem::forget(full);
-                self.counters.facts_lost += 1;
+                self.counters.segments_leaked += 1;
                 break;
             }
         }
@@ -709,6 +800,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         header.stamp = now.at.0.into();
         header
     }
+}
+
+/// The leadership of the last entry and the end of the log, which elections compare (Raft §5.4.1).
+fn recency(log: &HotLog<impl SegmentMemory>) -> Recency {
+    let tail = log.tail().position;
+    let last = log.last_leadership();
+    Recency { last, tail: quorate_base::types::Tail(tail) }
 }
 
 /// The recovered positions with which a core starts.

@@ -3,11 +3,13 @@
 use core::sync::atomic::Ordering::{Relaxed, Release};
 
 use super::core::{Core, Now, Work};
+use super::settings::CoreSettings;
 use quorate_base::limits::NODES_MAX;
-use quorate_base::link::CoreRole;
-use quorate_base::types::Position;
+use quorate_base::link::{CoreRole, Shared};
+use quorate_base::types::{Applied, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_machine::session::State;
 use quorate_transport::DataOutcome;
 use quorate_transport::channel::message::AnswerKind;
 use quorate_transport::stream::datagram::{RefuseReason, StatusBody};
@@ -31,7 +33,8 @@ pub(super) struct Counters {
     pub(super) dropped_stale: u64,
     pub(super) dropped_window: u64,
     pub(super) bad_frames: u64,
-    pub(super) facts_lost: u64,
+    /// Retired segments for which the channel to the allocator had no room.
+    pub(super) segments_leaked: u64,
     pub(super) quorum_losses: u64,
     pub(super) no_quorum_refusals: u64,
     pub(super) no_space_refusals: u64,
@@ -88,7 +91,36 @@ impl Counters {
 pub fn publish_all_counters(core: &mut Core<impl Network, impl SegmentMemory, impl Service>) {
     core.publish_counters();
     core.publish_service_counters();
-    super::cluster::limits::measure_usage(core);
+    core.cluster.limits.measure_usage(&mut core.state);
+}
+
+/// Publishes the applied position and the feature level. Also called at start.
+#[inline]
+pub(super) fn share_applied(shared: &Shared, applied: Applied, state: &State<impl Service>) {
+    let words = shared.words();
+    words.applied.store(applied.0.0, Release);
+    words.founding_level.store(state.founding_level(), Relaxed);
+    words.feature_level.store(state.feature_level(), Relaxed);
+    words.applied_sequence.store(state.sequence().0, Release);
+}
+
+/// Resets the follower table: a leader lists its peers without progress, and other roles list none.
+fn list_followers(shared: &Shared, settings: &CoreSettings, leads: bool) {
+    let own = settings.identity.node;
+    let (rows, unused) = shared.words().followers.split_at(settings.peers.len().min(NODES_MAX));
+    // A shorter member list must not leave a second row for a peer.
+    for row in unused {
+        row.node.store(0, Release);
+    }
+    for (row, peer) in rows.iter().zip(&settings.peers) {
+        let known = [&row.received, &row.verified, &row.durable, &row.promised, &row.applied];
+        for word in known.into_iter().chain([&row.heard, &row.flags, &row.echo]) {
+            word.store(0, Relaxed);
+        }
+        // Stored last, so that a reader never credits a peer with the row's earlier progress.
+        let listed = leads && peer.node != own;
+        row.node.store(if listed { u64::from(peer.node.0) + 1 } else { 0 }, Release);
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -104,15 +136,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.verified.store(tail.position.0, Release);
         words.commit.store(self.commit.0.0, Release);
         self.notifier.wake_sync = true;
-    }
-
-    /// Publishes the applied position and the feature level. Also called at start.
-    pub(super) fn share_applied(&self) {
-        let words = self.shared.words();
-        words.applied.store(self.applied.0.0, Release);
-        words.founding_level.store(self.state.founding_level(), Relaxed);
-        words.feature_level.store(self.state.feature_level(), Relaxed);
-        words.applied_sequence.store(self.state.sequence().0, Release);
     }
 
     /// Copies the counters to the shared page.
@@ -139,7 +162,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.dropped_stale.store(counters.dropped_stale, Relaxed);
         words.dropped_window.store(counters.dropped_window, Relaxed);
         words.bad_frames.store(counters.bad_frames, Relaxed);
-        words.facts_lost.store(counters.facts_lost, Relaxed);
+        words.facts_lost.store(counters.segments_leaked + self.notifier.dropped(), Relaxed);
         words.quorum_losses.store(counters.quorum_losses, Relaxed);
         words.no_quorum_refusals.store(counters.no_quorum_refusals, Relaxed);
         words.no_space_refusals.store(counters.no_space_refusals, Relaxed);
@@ -216,28 +239,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             outlet.end_term();
         }
-        words.set_role(role, self.leader());
-        self.list_followers(role == CoreRole::Leader);
-    }
-
-    /// Resets the follower table: a leader lists its peers without progress, and other roles list none.
-    fn list_followers(&self, leads: bool) {
-        let own = self.settings.identity.node;
-        let (rows, unused) =
-            self.shared.words().followers.split_at(self.settings.peers.len().min(NODES_MAX));
-        // A shorter member list must not leave a second row for a peer.
-        for row in unused {
-            row.node.store(0, Release);
-        }
-        for (row, peer) in rows.iter().zip(&self.settings.peers) {
-            let known = [&row.received, &row.verified, &row.durable, &row.promised, &row.applied];
-            for word in known.into_iter().chain([&row.heard, &row.flags, &row.echo]) {
-                word.store(0, Relaxed);
-            }
-            // Stored last, so that a reader never credits a peer with the row's earlier progress.
-            let listed = leads && peer.node != own;
-            row.node.store(if listed { u64::from(peer.node.0) + 1 } else { 0 }, Release);
-        }
+        words.set_role(role, self.work.leader(self.settings.identity.node));
+        list_followers(&self.shared, &self.settings, role == CoreRole::Leader);
     }
 
     /// Publishes the progress from a follower's status.

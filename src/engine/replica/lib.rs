@@ -58,9 +58,9 @@
 //! | Accept the answer to the open request, once | follower | `follower/entering.rs` | `Entering::on_answer` |
 //! | Decide: follow, truncate or refuse | follower | `follower/truncation_rule.rs` | `judge` |
 //! | Report the truncation and freeze the log | follower | `follower/truncation.rs` | `start_truncation` |
-//! | Quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `continue_truncation` |
+//! | Quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `FollowerPart::continue_truncation` |
 //! | Truncate the hot log | follower | `follower/truncation.rs` | `finish_truncation` |
-//! | Accept the stream and start to acknowledge | follower | `follower/mod.rs` | `enter_stream` |
+//! | Accept the stream and start to acknowledge | follower | `follower/mod.rs` | `Following::enter_stream` |
 //!
 //! **A follower truncates** only at the end of a divergence search, and only if its log extends
 //! beyond the *match point*, the end of the prefix that both logs share. It searches when it enters
@@ -94,15 +94,20 @@
 //! | `HandOver` | leadership transfer |
 //! | `controls` | replicated cluster settings |
 //!
-//! # Folders
+//! # Parts
 //!
-//! | Folder | Job | State in `Core` |
+//! A part's methods take the few things that they need as arguments. `Core` has the steps that join
+//! several parts, such as those that append an entry.
+//!
+//! | Place | Job | State in `Core` |
 //! |---|---|---|
 //! | `leader/` | Append commands, stream the log, count acknowledgements and commit | `LeaderPart`, `Leading` |
 //! | `follower/` | Match, truncate, receive and acknowledge; copy another node's log | `FollowerPart`, `Following` |
 //! | `clients/` | Client channels, sessions, identities, replies, reads and forwarding | `Clients`, `Serving` |
 //! | `apply/` | Apply committed entries; output, state hashes and service versions | `Applier` |
 //! | `cluster/` | Replicated configuration: members, settings, feature level and locations | `ClusterConfig` |
+//! | `notify.rs` | Notify control, and wake the other threads | `Notifier` |
+//! | `stages.rs` | Sample the latency of entries | `Stages` |
 //! | `maintenance/` | Outside the core thread: replay, snapshots, retention and checkpoints | none |
 //! | `waits/` | Between duty cycles: find the slow entries and their causes | none |
 //! | `tests/` | Clusters of cores on a simulated network | none |

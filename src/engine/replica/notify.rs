@@ -2,10 +2,14 @@
 
 use core::mem;
 
-use super::core::{Core, Now};
+use crossbeam_channel::Sender;
+
+use super::core::Core;
+use super::counters::Counters;
+use quorate_base::frame::Predecessor;
 use quorate_base::limits::MAILBOX_DEPTH;
 use quorate_base::link::{CoreEvent, CoreToControl, CoreWakers, TransferNotice};
-use quorate_base::types::{Leadership, Nanos};
+use quorate_base::types::{Leadership, Nanos, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_transport::stream::datagram::{
@@ -15,13 +19,15 @@ use quorate_transport::stream::network::Network;
 
 /// Minimum time between two wake-ups of control, ns. A suppressed wake-up follows when it ends.
 const WAKE_INTERVAL_NS: u64 = 500 * Nanos::MICROSECOND;
-/// Slots of the channel to control that are reserved for essential messages; see `Core::notify_control`.
+/// Slots of the channel to control that are reserved for essential messages; see `Notifier::send`.
 const ANSWERS_RESERVED: usize = 32;
 
-/// Pending wake-ups, and the conditions that have already been reported to control.
+/// The channel to control, pending wake-ups, and the conditions that have already been reported.
 #[derive(Debug)]
 #[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Notifier {
+    to_control: Sender<CoreToControl>,
+    dropped: u64,
     wakers: CoreWakers,
     /// Control has a new notification, or the sync thread has new bytes, and has not been woken yet.
     pub(super) wake_control: bool,
@@ -39,8 +45,10 @@ pub(super) struct Notifier {
 }
 
 impl Notifier {
-    pub(super) fn new(wakers: CoreWakers) -> Self {
+    pub(super) fn new(to_control: Sender<CoreToControl>, wakers: CoreWakers) -> Self {
         Self {
+            to_control,
+            dropped: 0,
             wakers,
             wake_control: false,
             wake_sync: false,
@@ -65,14 +73,12 @@ impl Notifier {
     pub(super) fn next_wake(&self) -> Nanos {
         self.wake_control_at.plus(WAKE_INTERVAL_NS)
     }
-}
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sends a notification to control without blocking. Answers, state changes and events that
     /// control must act on may use the reserved slots.
-    /// A notification that finds no room is dropped and counted in `facts_lost`.
-    pub(super) fn notify_control(&mut self, notice: CoreToControl) {
-        self.notifier.diverged = notice.diverged().unwrap_or(self.notifier.diverged);
+    /// A notification that finds no room is dropped and counted in [`Self::dropped`].
+    pub(super) fn send(&mut self, notice: CoreToControl) {
+        self.diverged = notice.diverged().unwrap_or(self.diverged);
         let answer = matches!(
             notice,
             CoreToControl::Fenced { .. }
@@ -100,25 +106,39 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     CoreEvent::Quorum { present: false } | CoreEvent::DiskFailed
                 )
         );
-        let room = answer || self.link.to_control.len() < MAILBOX_DEPTH - ANSWERS_RESERVED;
-        if !room || self.link.to_control.try_send(notice).is_err() {
-            self.counters.facts_lost += 1;
+        let room = answer || self.to_control.len() < MAILBOX_DEPTH - ANSWERS_RESERVED;
+        if !room || self.to_control.try_send(notice).is_err() {
+            self.dropped += 1;
         }
-        self.notifier.wake_control = true;
+        self.wake_control = true;
     }
 
     pub(super) fn event(&mut self, event: CoreEvent) {
-        self.notify_control(CoreToControl::Event(event));
+        self.send(CoreToControl::Event(event));
     }
 
-    /// Wakes the output store, control (at most every `WAKE_INTERVAL_NS`) and the sync thread, if
-    /// they have new work.
-    pub(super) fn wake_others(&mut self, now: Now) {
-        self.applier.output.announce();
-        if self.notifier.wake_control && now.at >= self.notifier.wake_control_at {
-            self.notifier.wake_control = false;
-            self.notifier.wake_control_at = now.at.plus(WAKE_INTERVAL_NS);
-            self.notifier.wakers.control.wake();
+    pub(super) fn transfer(&mut self, notice: TransferNotice) {
+        self.send(CoreToControl::Lane(notice));
+    }
+
+    /// The number of notifications that control has not read yet.
+    pub(super) fn backlog(&self) -> usize {
+        self.to_control.len()
+    }
+
+    /// The number of notifications that found no room.
+    #[inline]
+    pub(super) fn dropped(&self) -> u64 {
+        self.dropped
+    }
+
+    /// Wakes control (at most every `WAKE_INTERVAL_NS`) and the sync thread, if they have new work.
+    #[inline]
+    pub(super) fn wake_others(&mut self, now: Nanos) {
+        if self.wake_control && now >= self.wake_control_at {
+            self.wake_control = false;
+            self.wake_control_at = now.plus(WAKE_INTERVAL_NS);
+            self.wakers.control.wake();
         }
         self.wake_sync();
     }
@@ -126,58 +146,83 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Wakes the sync thread if it has new work.
     #[inline]
     pub(super) fn wake_sync(&mut self) {
-        if mem::take(&mut self.notifier.wake_sync) {
-            self.notifier.wakers.sync.wake();
+        if mem::take(&mut self.wake_sync) {
+            self.wakers.sync.wake();
         }
     }
 
-    pub(super) fn out_of_segments(&mut self) {
-        if !mem::replace(&mut self.notifier.out_of_segments, true) {
-            let position = self.log.tail().position;
+    /// Reports the start of a shortage of segments, with the log ending at `position`.
+    pub(super) fn out_of_segments(&mut self, position: Position) {
+        if !mem::replace(&mut self.out_of_segments, true) {
             self.event(CoreEvent::OutOfSegments { position });
         }
     }
 
-    pub(super) fn refuse_datagram(&mut self, error: DatagramError) {
+    /// Reports the end of a shortage of segments, if one was reported.
+    pub(super) fn segment_available(&mut self) {
+        if mem::take(&mut self.out_of_segments) {
+            self.event(CoreEvent::SegmentsBack);
+        }
+    }
+
+    /// Counts a datagram that cannot be parsed, and reports the first of a foreign version or cluster.
+    pub(super) fn refuse_datagram(&mut self, error: DatagramError, counters: &mut Counters) {
         match error {
             DatagramError::Version { version } => {
-                self.counters.dropped_version += 1;
-                if !mem::replace(&mut self.notifier.foreign_version_reported, true) {
+                counters.dropped_version += 1;
+                if !mem::replace(&mut self.foreign_version_reported, true) {
                     let spoken = DATAGRAM_VERSION;
                     self.event(CoreEvent::ForeignVersion { version, spoken });
                 }
             }
             DatagramError::Group { group } => {
-                self.counters.dropped_group += 1;
-                if !mem::replace(&mut self.notifier.foreign_group_reported, true) {
+                counters.dropped_group += 1;
+                if !mem::replace(&mut self.foreign_group_reported, true) {
                     self.event(CoreEvent::ForeignGroup { group: group.0 });
                 }
             }
-            _ => self.counters.dropped_garbage += 1,
+            _ => counters.dropped_garbage += 1,
         }
     }
 
-    /// Drops a datagram of a leadership above the fence. If a leader sent it, notifies control,
-    /// which decides whether to follow.
+    /// Reports a datagram of a leadership above the fence, if a leader sent it. Control decides
+    /// whether to follow.
     pub(super) fn newer_leadership(
         &mut self,
         leadership: Leadership,
         kind: DatagramKind,
         header: &DatagramHeader,
     ) {
-        self.counters.dropped_stale += 1;
         if let Some(node) = header.node().filter(|_| kind.is_of_leader()) {
             // Once is enough: the leader also announces itself to control until this node follows.
-            if mem::replace(&mut self.notifier.leadership_reported, leadership) != leadership {
-                self.notify_control(CoreToControl::LeadershipSeen { leadership, node });
+            if mem::replace(&mut self.leadership_reported, leadership) != leadership {
+                self.send(CoreToControl::LeadershipSeen { leadership, node });
             }
         }
     }
 
-    /// Reports the end of a shortage of segments, if one was reported.
-    pub(super) fn segment_available(&mut self) {
-        if mem::take(&mut self.notifier.out_of_segments) {
-            self.event(CoreEvent::SegmentsBack);
-        }
+    /// Reports that this node refuses to truncate for a newer generation. An operator has to decide.
+    pub(super) fn refuse_truncation(&mut self, at: Predecessor, bound: Position) {
+        let Predecessor { position, sequence, .. } = at;
+        self.event(CoreEvent::KeepsLog { position, sequence, bound });
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    pub(super) fn notify_control(&mut self, notice: CoreToControl) {
+        self.notifier.send(notice);
+    }
+
+    pub(super) fn event(&mut self, event: CoreEvent) {
+        self.notifier.event(event);
+    }
+
+    #[inline]
+    pub(super) fn wake_sync(&mut self) {
+        self.notifier.wake_sync();
+    }
+
+    pub(super) fn out_of_segments(&mut self) {
+        self.notifier.out_of_segments(self.log.tail().position);
     }
 }

@@ -7,6 +7,7 @@ use quorate_base::link::{Identity, InitialDurability};
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{GroupId, NodeId};
 use quorate_machine::session::StateLimits;
+use quorate_transport::stream::datagram::DatagramHeader;
 
 /// Maximum peers of a core, itself included. A node that was removed from a full cluster is one extra.
 pub(super) const PEERS_MAX: usize = NODES_MAX + 1;
@@ -84,6 +85,20 @@ impl CoreSettings {
     #[must_use]
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         self.peers.iter().position(|peer| peer.node == node)
+    }
+
+    /// Index of the sending node, if it is another member and sends from its own address.
+    #[inline]
+    pub(crate) fn sender_index(&self, header: &DatagramHeader, from: SocketAddr) -> Option<usize> {
+        let node = header.node()?;
+        let index = self.index_of(node)?;
+        let known = self.peers[index].address == from;
+        (known && node != self.identity.node).then_some(index)
+    }
+
+    /// Whether `address` is the data address of a member.
+    pub(crate) fn is_member(&self, address: SocketAddr) -> bool {
+        self.peers.iter().any(|peer| peer.address == address)
     }
 
     /// Converts a peer index to an index among the *other* nodes, which the stream sender uses.

@@ -12,6 +12,7 @@ use quorate_base::limits::STAGE_ROWS;
 use quorate_base::link::{Shared, SharedWords, Stage};
 use quorate_base::types::{Nanos, Position, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
 use quorate_machine::service::Service;
 use quorate_transport::channel::endpoint::ChannelEnd;
 use quorate_transport::stream::network::Network;
@@ -176,6 +177,35 @@ impl Stages {
         self.last = Sequence(0);
         self.waiting = [(0, NEVER); Stage::COUNT];
     }
+
+    /// Samples the frames after `before`, which may be runs.
+    #[inline(always)]
+    pub(super) fn frames_joined(
+        &mut self,
+        before: Predecessor,
+        log: &HotLog<impl SegmentMemory>,
+        received: Nanos,
+        shared: &Shared,
+    ) {
+        if log.tail().sequence.0 & !self.mask > before.sequence.0 {
+            self.sample_frames(before, log, received, shared);
+        }
+    }
+
+    #[inline(never)]
+    fn sample_frames(
+        &mut self,
+        mut before: Predecessor,
+        log: &HotLog<impl SegmentMemory>,
+        received: Nanos,
+        shared: &Shared,
+    ) {
+        for (_, header, _) in log.frames(before.position, log.tail().position) {
+            let end = before.after(&header);
+            self.frame_joined(before.sequence.next(), end, received, shared);
+            before = end;
+        }
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -194,21 +224,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.stages.joined(self.log.tail(), now.at, &self.shared);
     }
 
-    /// Samples the frames after `before`, which may be runs.
     #[inline(always)]
     pub(super) fn frames_joined(&mut self, before: Predecessor, now: Now) {
-        if self.log.tail().sequence.0 & !self.stages.mask > before.sequence.0 {
-            self.sample_frames(before, now);
-        }
-    }
-
-    #[inline(never)]
-    fn sample_frames(&mut self, mut before: Predecessor, now: Now) {
-        for (_, header, _) in self.log.frames(before.position, self.log.tail().position) {
-            let end = before.after(&header);
-            self.stages.frame_joined(before.sequence.next(), end, now.at, &self.shared);
-            before = end;
-        }
+        self.stages.frames_joined(before, &self.log, now.at, &self.shared);
     }
 
     /// See [`Stages::reached`].

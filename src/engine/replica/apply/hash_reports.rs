@@ -11,8 +11,9 @@ use core::mem;
 use core::sync::atomic::Ordering::Relaxed;
 
 use crate::core::{Core, Now, Work};
+use crate::notify::Notifier;
 use quorate_base::frame::FrameHeader;
-use quorate_base::link::CoreToControl;
+use quorate_base::link::{CoreToControl, Shared};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, Sequence, Timestamp};
 use quorate_journal::SegmentMemory;
@@ -39,7 +40,7 @@ pub(crate) struct HashReports {
     first: bool,
     /// The newest hash, if it has not been reported.
     held: Option<(Sequence, u64)>,
-    /// No hash was computed since the last [`Core::report_held_hash`].
+    /// No hash was computed since the last [`Self::report_held`].
     paused: bool,
     /// The last applied entry, and when to report its hash if no other entry follows.
     idle: (Sequence, Nanos),
@@ -51,6 +52,45 @@ impl HashReports {
         let period = Some((time.0 >> PERIOD_SHIFT) + (entry.0 >> ENTRIES_SHIFT));
         self.first = mem::replace(&mut self.period, period) != period;
         self.first
+    }
+
+    /// Shows the hashes of a batch in the status, and reports the newest one or holds it.
+    #[inline(always)]
+    pub(super) fn publish(
+        &mut self,
+        hashes: &BatchHashes,
+        shared: &Shared,
+        notifier: &mut Notifier,
+    ) {
+        // Only the hashes at the interval are shown, so that nodes that have applied the same entries
+        // show the same one.
+        if let Some((sequence, hash)) = hashes.at_interval {
+            let words = shared.words();
+            words.state_hash.store(hash, Relaxed);
+            words.hash_sequence.store(sequence.0, Relaxed);
+        }
+        if let Some((sequence, hash)) = hashes.newest {
+            self.report_or_hold(sequence, hash, notifier);
+        }
+    }
+
+    #[inline]
+    fn report_or_hold(&mut self, sequence: Sequence, hash: u64, notifier: &mut Notifier) {
+        let first = mem::take(&mut self.first);
+        self.held = (!first).then_some((sequence, hash));
+        self.paused = false;
+        if first {
+            notifier.send(CoreToControl::StateHash { sequence, hash });
+        }
+    }
+
+    /// Called every few milliseconds. Reports the held hash if it was already held at the last call.
+    pub(crate) fn report_held(&mut self, notifier: &mut Notifier) {
+        if mem::replace(&mut self.paused, true)
+            && let Some((sequence, hash)) = self.held.take()
+        {
+            notifier.send(CoreToControl::StateHash { sequence, hash });
+        }
     }
 }
 
@@ -114,34 +154,6 @@ impl BatchHashes {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    #[inline(always)]
-    pub(super) fn publish_hashes(&mut self, hashes: &BatchHashes) {
-        if let Some((sequence, hash)) = hashes.at_interval {
-            self.show_hash(sequence, hash);
-        }
-        if let Some((sequence, hash)) = hashes.newest {
-            self.share_hash(sequence, hash);
-        }
-    }
-
-    /// Shows a hash in the status. Only those at the interval are shown, so that nodes that have
-    /// applied the same entries show the same one.
-    fn show_hash(&self, sequence: Sequence, hash: u64) {
-        let words = self.shared.words();
-        words.state_hash.store(hash, Relaxed);
-        words.hash_sequence.store(sequence.0, Relaxed);
-    }
-
-    /// Reports the newest hash, or holds it.
-    fn share_hash(&mut self, sequence: Sequence, hash: u64) {
-        let reports = &mut self.applier.hash_reports;
-        let first = mem::take(&mut reports.first);
-        (reports.held, reports.paused) = ((!first).then_some((sequence, hash)), false);
-        if first {
-            self.notify_control(CoreToControl::StateHash { sequence, hash });
-        }
-    }
-
     /// Reports the hash of a state to which nothing was applied for a second.
     pub(crate) fn report_idle_hash(&mut self, now: Now) {
         let (sequence, (seen, due)) = (self.state.sequence(), self.applier.hash_reports.idle);
@@ -155,19 +167,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && self.serving.locals.applied_term == self.fence.term
             && !self.notifier.diverged;
         if sequence == seen && is_current && !self.state.panics.has_begun(sequence.next()) {
-            self.notify_control(CoreToControl::StateHash {
-                sequence,
-                hash: self.state.state_hash(),
-            });
-        }
-    }
-
-    /// Called every few milliseconds. Reports the held hash if it was already held at the last call.
-    pub(crate) fn report_held_hash(&mut self) {
-        if mem::replace(&mut self.applier.hash_reports.paused, true)
-            && let Some((sequence, hash)) = self.applier.hash_reports.held.take()
-        {
-            self.notify_control(CoreToControl::StateHash { sequence, hash });
+            self.notifier
+                .send(CoreToControl::StateHash { sequence, hash: self.state.state_hash() });
         }
     }
 }

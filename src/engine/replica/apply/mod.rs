@@ -50,7 +50,7 @@ pub(super) struct Applier {
     /// The time of the rests that no heartbeat has ended, since this node last had no backlog.
     rested_in_vain_ns: u64,
     checkpoints: Option<Checkpoints>,
-    hash_reports: HashReports,
+    pub(super) hash_reports: HashReports,
     pub(super) timing: Timing,
     /// The newest applied record of expired commands.
     last_expiry: Sequence,
@@ -85,7 +85,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     #[inline(always)]
     fn apply_batch(&mut self, now: Now) -> usize {
-        if self.applier.rest.is_some_and(|rest| self.rests(now, rest)) {
+        if self.applier.rest.is_some_and(|rest| {
+            let received = self.counters.datagrams_received;
+            self.applier.rests(now.at, rest, received, &self.work, &self.settings)
+        }) {
             return 0;
         }
         let mut end = self.commit.0.min(self.log.tail().position);
@@ -94,7 +97,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return 0;
         }
         if let Some(pause) = self.applier.pause {
-            end = self.paused_end(pause, end);
+            let unapplied = self.applied.0..end;
+            end = self.applier.paused_end(
+                pause,
+                unapplied,
+                &self.log,
+                &mut self.work,
+                &mut self.notifier,
+            );
             if self.applied.0 >= end {
                 return 0;
             }
@@ -212,7 +222,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[cold]
     #[inline(never)]
     fn on_term_opened(&mut self, now: Now) {
-        self.notify_control(CoreToControl::Inherited(self.counters.commands_applied));
+        self.notifier.send(CoreToControl::Inherited(self.counters.commands_applied));
         self.open_outgoing();
         self.record_schema(now);
         if !self.planted(Mutant::KeepClosingMarks) {

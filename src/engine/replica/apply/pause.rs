@@ -1,7 +1,11 @@
 //! The core's part in skipping an entry: it stops applying before the entry, searches the committed
 //! log after it for a [`Resolution`], and as leader appends one.
 
+use core::ops::Range;
+
+use super::Applier;
 use crate::core::{Core, Now, Work};
+use crate::notify::Notifier;
 use quorate_base::frame::Kind;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
@@ -10,7 +14,9 @@ use quorate_base::frame::skip::{Resolution, is_skippable};
 use quorate_base::link::CoreToControl;
 use quorate_base::types::Position;
 use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
 use quorate_machine::service::Service;
+use quorate_machine::session::State;
 use quorate_transport::stream::network::Network;
 
 /// The most frames that one duty cycle looks at.
@@ -42,32 +48,34 @@ impl Pause {
     }
 }
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Sets the entry and the start of the pause, before the first duty cycle.
-    pub fn pause_before(&mut self, pause: Option<(EntryId, Position)>) {
-        self.applier.pause = pause.map(|(entry, since)| Pause::new(entry, since));
-    }
-
-    /// How far a paused core may apply, given the committed `end`.
+impl Applier {
+    /// How far a paused core may apply, given the committed entries that are `unapplied`.
     #[cold]
-    pub(super) fn paused_end(&mut self, mut pause: Pause, end: Position) -> Position {
-        let applied = self.applied.0;
+    pub(super) fn paused_end(
+        &mut self,
+        mut pause: Pause,
+        unapplied: Range<Position>,
+        log: &HotLog<impl SegmentMemory>,
+        work: &mut Work,
+        notifier: &mut Notifier,
+    ) -> Position {
+        let Range { start: applied, end } = unapplied;
         if applied < pause.entry.position {
-            let frames = self.log.frames(applied, end).take(FRAMES_MAX);
+            let frames = log.frames(applied, end).take(FRAMES_MAX);
             let ends = frames.map(|(position, header, _)| position.plus(header.span()));
             if let Some(end) = ends.take_while(|end| *end <= pause.entry.position).last() {
                 return end;
             }
         }
-        if let Work::Leader(leading) = &mut self.work {
+        if let Work::Leader(leading) = work {
             // Each new entry would make the members' reports outdated.
             leading.awaits_skip = true;
         }
         let from = pause.searched.unwrap_or(applied);
-        if pause.resolved || from >= end || self.link.to_control.len() > BACKLOG_MAX {
+        if pause.resolved || from >= end || notifier.backlog() > BACKLOG_MAX {
             return applied;
         }
-        let Some((position, header, payload)) = self.log.frames(applied, end).next() else {
+        let Some((position, header, payload)) = log.frames(applied, end).next() else {
             return applied;
         };
         if !pause.entry.is_in(position, &header) {
@@ -76,7 +84,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
         let skippable = header.kind().is_some_and(|kind| is_skippable(kind, payload));
         let (mut searched, mut found) = (from, None);
-        for (position, header, payload) in self.log.frames(from, end).take(FRAMES_MAX) {
+        for (position, header, payload) in log.frames(from, end).take(FRAMES_MAX) {
             found = Resolution::read(&header, payload).filter(|found| {
                 found.entry == pause.entry && (found.skip || position >= pause.since)
             });
@@ -86,30 +94,42 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             searched = position.plus(header.span());
         }
         if let Some(cause) = pause.unreported.take() {
-            self.notify_control(CoreToControl::Panicked {
+            notifier.send(CoreToControl::Panicked {
                 entry: pause.entry,
                 cause,
                 since: pause.since,
             });
         }
         (pause.searched, pause.resolved) = (Some(searched), found.is_some());
-        self.applier.pause = Some(pause);
-        self.notify_control(
+        self.pause = Some(pause);
+        notifier.send(
             found.map_or(CoreToControl::Paused { searched, skippable }, CoreToControl::Resolved),
         );
         applied
     }
 
     /// Control has stored the resolution.
-    pub(crate) fn resolve(&mut self, Resolution { entry, skip }: Resolution) {
+    pub(crate) fn resolve(
+        &mut self,
+        Resolution { entry, skip }: Resolution,
+        state: &mut State<impl Service>,
+        work: &mut Work,
+    ) {
         if skip {
-            self.state.skipped_mut().insert(entry);
+            state.skipped_mut().insert(entry);
         }
-        if self.applier.pause.take_if(|pause| pause.entry == entry).is_some()
-            && let Work::Leader(leading) = &mut self.work
+        if self.pause.take_if(|pause| pause.entry == entry).is_some()
+            && let Work::Leader(leading) = work
         {
             leading.awaits_skip = false;
         }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Sets the entry and the start of the pause, before the first duty cycle.
+    pub fn pause_before(&mut self, pause: Option<(EntryId, Position)>) {
+        self.applier.pause = pause.map(|(entry, since)| Pause::new(entry, since));
     }
 
     /// Appends the record, unless the log has grown beyond `tail`. The term need not be open: a paused leader cannot open it.

@@ -6,7 +6,7 @@ use super::current_entry;
 use super::hash_reports::BatchHashes;
 use super::pause::Pause;
 use crate::core::{Core, Now, Work};
-use crate::counters::Counters;
+use crate::counters::{Counters, share_applied};
 use crate::leader::cluster_stop::stops_group;
 use core::any::Any;
 use quorate_base::frame::expiry::Expiry;
@@ -174,7 +174,9 @@ impl Progress {
                 self.has_setting = true;
                 self.cluster_stop = stops_cluster.then_some((sequence, self.term));
                 // Each change is reported separately.
-                if core.controls_changed() || core.limits_changed() {
+                if core.cluster.controls_changed(&core.state, &core.settings)
+                    || core.cluster.limits.have_changed(&core.state)
+                {
                     self.pause();
                 }
             }
@@ -231,7 +233,12 @@ impl Progress {
         if let Some(ns) = batch.slow_ns() {
             core.applier.unread_ns = ns;
             core.note_slow_batch(ns, &batch.slow_steps());
-            core.rest_after(now, slowest_ns);
+            let received = core.counters.datagrams_received;
+            if let Some(began) =
+                core.applier.rest_after(now.at, slowest_ns, received, &core.work, &core.settings)
+            {
+                core.send_heartbeat_at(began);
+            }
         }
         let commands = self.entries - self.others;
         core.counters.commands_applied += commands as u64;
@@ -242,13 +249,17 @@ impl Progress {
             return self.entries;
         }
         if core.state.service_version() != self.service_version {
-            core.version_changed(self.service_version);
+            core.notifier.send(CoreToControl::ServiceVersion {
+                from: self.service_version,
+                to: core.state.service_version(),
+                entry: core.state.sequence(),
+            });
         }
         if let Some(succession) = self.succession {
-            core.notify_control(CoreToControl::Succeeded(succession));
+            core.notifier.send(CoreToControl::Succeeded(succession));
         }
         if self.has_setting {
-            core.announce_identities();
+            core.serving.identities.announce(core.state.identities().registry());
         }
         core.applier.output.commit();
         core.applied = Applied(if run::is_inner(self.at) { self.run_start } else { self.at });
@@ -256,11 +267,19 @@ impl Progress {
             core.clients.channels.reply_took(now.time.0.saturating_sub(core.state.time().0));
         }
         core.serving.locals.applied_term = self.term;
-        core.share_applied();
-        core.publish_hashes(&self.hashes);
+        share_applied(&core.shared, core.applied, &core.state);
+        core.applier.hash_reports.publish(&self.hashes, &core.shared, &mut core.notifier);
         if self.has_setting {
-            core.controls_applied(self.at);
-            core.limits_applied();
+            if let Work::Leader(leading) = &mut core.work {
+                leading.settings_applied(self.at);
+            }
+            core.cluster.adopt_controls(
+                &core.state,
+                &core.settings,
+                &core.shared,
+                &mut core.notifier,
+            );
+            core.cluster.limits.adopt(&core.state, &mut core.settings, &mut core.notifier);
             core.follow_identities(now);
             core.record_schema(now);
         }

@@ -14,8 +14,12 @@ use core::net::SocketAddr;
 
 use zerocopy::FromBytes;
 
+use super::channel_refusal::ChannelRefusal;
 use super::gateway::Origin;
+use super::holders::was_replaced;
 use crate::core::{Core, HelloBytes, Now, Work};
+use crate::counters::Counters;
+use quorate_base::types::GroupId;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_transport::channel::claimant::ClaimKind;
@@ -66,21 +70,46 @@ impl Forwarding {
     fn bytes(&self) -> &[u8] {
         &self.body[..self.length]
     }
+
+    /// Relays the answer to a forwarded hello, if it is from the live `leader`. It is datagram `index`
+    /// of the current batch.
+    pub(crate) fn relay_answer(
+        &mut self,
+        index: usize,
+        leader: Option<SocketAddr>,
+        group: GroupId,
+        network: &mut impl Network,
+        counters: &mut Counters,
+    ) {
+        let (from, bytes) = network.datagram(index);
+        let Ok((header, kind, body)) = parse(bytes, group) else { return };
+        let header = *header;
+        self.take(body);
+
+        let client = if kind == DatagramKind::Welcome {
+            WelcomeBody::read_from_prefix(body).ok().and_then(|(welcome, _)| {
+                self.routes.on_welcome(
+                    welcome.nonce.get(),
+                    welcome.session.get(),
+                    welcome.epoch.get(),
+                )
+            })
+        } else {
+            let refused = RefuseBody::read_from_prefix(body).ok();
+            refused.and_then(|(refuse, _)| self.routes.asker(refuse.nonce.get()))
+        };
+        match client {
+            Some(client) if leader == Some(from) => {
+                counters.forwarded += 1;
+                let to = Destination::Address(client);
+                network.send(to, &header, &[], self.bytes());
+            }
+            _ => counters.dropped_garbage += 1,
+        }
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// The leader's address, if this node is a follower and has heard it within the leader timeout.
-    fn live_leader_address(&self, now: Now) -> Option<SocketAddr> {
-        let Work::Follower(following) = &self.work else { return None };
-        let index = self.settings.index_of(self.leader()?)?;
-        let heard = following.hears(now.at, self.settings.leader_timeout_ns);
-        heard.then(|| self.settings.peers[index].address)
-    }
-
-    fn is_member(&self, address: SocketAddr) -> bool {
-        self.settings.peers.iter().any(|peer| peer.address == address)
-    }
-
     /// Forwards a client's hello if it asks for that and forwarding is possible, or else handles it here.
     pub(crate) fn receive_hello(
         &mut self,
@@ -106,7 +135,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         hello: &HelloBytes,
     ) -> bool {
         let Ok((body, _)) = HelloBody::read_from_prefix(hello.bytes()) else { return false };
-        let Some(leader) = self.live_leader_address(now) else { return false };
+        let Some(leader) = self.work.live_leader_address(now.at, &self.settings) else {
+            return false;
+        };
         let (nonce, epoch) = (body.nonce.get(), body.epoch.get());
         if let Some(routed) = self.serving.forwarding.routes.epoch(nonce)
             && epoch < routed
@@ -117,7 +148,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.refuse_claim(now, Origin::Address(from), nonce, REFUSE_LOW_EPOCH, 0, routed);
                 return true;
             }
-            if self.was_replaced(&body, hello.claimant) {
+            if was_replaced(self.state.sessions(), &body, hello.claimant) {
                 self.refuse_claim(
                     now,
                     Origin::Address(from),
@@ -129,7 +160,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return true;
             }
         }
-        if self.is_member(from)
+        if self.settings.is_member(from)
             || !self.serving.forwarding.routes.on_hello(now.at, from, nonce, epoch)
         {
             return false;
@@ -148,32 +179,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         true
     }
 
-    /// Relays the leader's answer to a forwarded hello. It is datagram `index` of the current batch.
-    pub(crate) fn answer_forwarded(&mut self, index: usize, now: Now) {
-        let (from, bytes) = self.network.datagram(index);
-        let Ok((header, kind, body)) = parse(bytes, self.settings.group) else { return };
-        let header = *header;
-        self.serving.forwarding.take(body);
-        let Forwarding { routes, .. } = &mut self.serving.forwarding;
-        let client = if kind == DatagramKind::Welcome {
-            WelcomeBody::read_from_prefix(body).ok().and_then(|(welcome, _)| {
-                let (nonce, session) = (welcome.nonce.get(), welcome.session.get());
-                routes.on_welcome(nonce, session, welcome.epoch.get())
-            })
-        } else {
-            let refused = RefuseBody::read_from_prefix(body).ok();
-            refused.and_then(|(refuse, _)| routes.asker(refuse.nonce.get()))
-        };
-        match client {
-            Some(client) if self.live_leader_address(now) == Some(from) => {
-                self.counters.forwarded += 1;
-                let to = Destination::Address(client);
-                self.network.send(to, &header, &[], self.serving.forwarding.bytes());
-            }
-            _ => self.counters.dropped_garbage += 1,
-        }
-    }
-
     /// Forwards a client-channel datagram that reached a follower, or redirects or refuses its client.
     /// The caller has copied the body with `Forwarding::take`.
     pub(crate) fn pass_on(&mut self, now: Now, from: SocketAddr, header: &DatagramHeader) {
@@ -186,8 +191,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters.dropped_garbage += 1;
             return;
         };
-        let leader = self.live_leader_address(now);
-        let to = if self.is_member(from) {
+        let leader = self.work.live_leader_address(now.at, &self.settings);
+        let to = if self.settings.is_member(from) {
             let ours = leader == Some(from) && header.leadership() == self.fence;
             let Some(client) = self.serving.forwarding.routes.client(&channel).filter(|_| ours)
             else {
@@ -201,7 +206,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             leader
         } else {
             // As for a hello: this node knows no live leader.
-            return self.refuse_channel(now, from, channel, RefuseReason::NoQuorum);
+            let refusal =
+                ChannelRefusal::new(self.header(DatagramKind::Refuse, now), RefuseReason::NoQuorum);
+            return refusal.send(from, channel, &mut self.network, &mut self.counters);
         };
         if !self.serving.forwarding.routes.is_new(&channel, header) {
             self.counters.replayed += 1;

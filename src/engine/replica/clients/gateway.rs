@@ -27,6 +27,26 @@ pub(crate) enum Origin {
     Gateway(Via),
 }
 
+impl Clients {
+    /// Sends a welcome or a refusal.
+    pub(super) fn answer_hello(
+        &mut self,
+        to: Origin,
+        header: &DatagramHeader,
+        body: &[u8],
+        proof: &[u8],
+        network: &mut impl Network,
+    ) {
+        match to {
+            Origin::Address(to) if proof.is_empty() => {
+                network.send(Destination::Address(to), header, &[], body);
+            }
+            Origin::Address(to) => network.send(Destination::Address(to), header, body, proof),
+            Origin::Gateway(via) => self.channels.answer_hello(via, header, &[body, proof]),
+        }
+    }
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Notes that a gateway's channel has received a datagram. It is emptied later in this duty
     /// cycle, so that the commands of several datagrams can share a frame.
@@ -105,23 +125,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             {
                 self.on_hello(now, *from, hello);
             }
-        }
-    }
-
-    /// Sends a welcome or a refusal.
-    pub(super) fn answer_hello(
-        &mut self,
-        to: Origin,
-        header: &DatagramHeader,
-        body: &[u8],
-        proof: &[u8],
-    ) {
-        match to {
-            Origin::Address(to) if proof.is_empty() => {
-                self.send(Destination::Address(to), header, body);
-            }
-            Origin::Address(to) => self.network.send(Destination::Address(to), header, body, proof),
-            Origin::Gateway(via) => self.clients.channels.answer_hello(via, header, &[body, proof]),
         }
     }
 }

@@ -11,8 +11,9 @@
 
 use zerocopy::IntoBytes;
 
-use super::PendingHello;
+use super::channel_refusal::ChannelRefusal;
 use super::gateway::Origin;
+use super::{Clients, PendingHello};
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::holder::{Holder, HolderRecord};
@@ -72,6 +73,15 @@ fn decide(
     }
 }
 
+/// Whether an applied record has replaced the sender of this hello. That is final, so a follower
+/// that lags may say so, and it still holds after the session has ended.
+pub(super) fn was_replaced(sessions: &Sessions, hello: &HelloBody, claimant: Claimant) -> bool {
+    let session = SessionId(hello.session.get());
+    let holder = sessions.last_holder(session, hello.nonce.get());
+    let sender = Holder { client: claimant.id, epoch: hello.epoch.get() };
+    holder.is_some() && decide(sender, claimant.standing, holder, None) == Decision::Replaced
+}
+
 impl PendingHello {
     /// Only a name lets a client take over a session whose id it does not know.
     pub(super) fn is_named(&self) -> bool {
@@ -103,6 +113,14 @@ pub(super) enum Admission {
     Later,
 }
 
+impl Clients {
+    /// The client of an open channel, as a record would name it.
+    pub(super) fn channel_client(&self, channel: ChannelIndex) -> Holder {
+        let client = self.ingress[channel.0 as usize].claimant.id;
+        Holder { client, epoch: self.channels.end(channel).epoch() }
+    }
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Decides on a hello for `session`, which has no unapplied holder record.
     pub(super) fn admit_client(
@@ -113,7 +131,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> Admission {
         let (sender, Claimant { standing, .. }) = (hello.sender(), hello.claimant);
         let holder = self.state.sessions().holder(session);
-        let channel = self.clients.channels.find(session).map(|index| self.channel_client(index));
+        let channel =
+            self.clients.channels.find(session).map(|index| self.clients.channel_client(index));
         let PendingHello { from, nonce, .. } = *hello;
         match decide(sender, standing, holder, channel) {
             Decision::Welcome => return Admission::Welcome,
@@ -123,7 +142,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Decision::Record if hello.opens && self.planted(Mutant::NameWithoutFence) => {
                 return Admission::Welcome;
             }
-            Decision::Record if !self.may_append(now) => return Admission::Later,
+            Decision::Record if !self.work.may_append(now.at) => return Admission::Later,
             // Its own record is lost, and epochs do not order the clients of two generations.
             Decision::Record
                 if hello.claimant.is_from_another(self.fence.generation)
@@ -140,20 +159,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         }
         Admission::Handled
-    }
-
-    /// Whether an applied record has replaced the sender of this hello. That is final, so a follower
-    /// that lags may say so, and it still holds after the session has ended.
-    pub(super) fn was_replaced(&self, hello: &HelloBody, claimant: Claimant) -> bool {
-        let session = SessionId(hello.session.get());
-        let holder = self.state.sessions().last_holder(session, hello.nonce.get());
-        let sender = Holder { client: claimant.id, epoch: hello.epoch.get() };
-        holder.is_some() && decide(sender, claimant.standing, holder, None) == Decision::Replaced
-    }
-
-    pub(super) fn channel_client(&self, channel: ChannelIndex) -> Holder {
-        let client = self.clients.ingress[channel.0 as usize].claimant.id;
-        Holder { client, epoch: self.clients.channels.end(channel).epoch() }
     }
 
     /// Appends the record for the hello's client, and closes the channel of the previous one.
@@ -174,10 +179,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && !self.planted(Mutant::KeepReplacedChannel)
         {
             // The client answers with a hello, and so learns that it was replaced.
-            if !self.clients.channels.is_carried(channel) {
-                self.refuse_open_channel(now, channel, RefuseReason::UnknownSession);
-            }
-            self.clients.channels.close(channel);
+            let refusal = ChannelRefusal::new(
+                self.header(DatagramKind::Refuse, now),
+                RefuseReason::UnknownSession,
+            );
+            self.clients.disconnect(channel, &refusal, &mut self.network, &mut self.counters);
         }
     }
 
@@ -195,7 +201,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             RefuseBody { nonce: nonce.into(), reason: reason.into(), reserved: detail.into() };
         let mut header = self.header(DatagramKind::Refuse, now);
         header.stamp = stamp.into();
-        self.answer_hello(to, &header, body.as_bytes(), &[]);
+        self.clients.answer_hello(to, &header, body.as_bytes(), &[], &mut self.network);
     }
 }
 

@@ -73,6 +73,23 @@ impl IdentityState {
     fn names(&mut self) -> Option<&mut NameLink> {
         self.link.as_mut()?.names.as_deref_mut()
     }
+
+    pub(crate) fn census(&mut self) -> Option<&mut KeyCensus> {
+        self.link.as_mut()?.census.as_deref_mut()
+    }
+
+    fn take_keys(&mut self) {
+        if let Some(keys) = self.link.as_ref().and_then(|link| mail(&link.keys)) {
+            self.keys = keys;
+        }
+    }
+
+    /// Tells the output server of applied changes. It must precede the output of later entries.
+    pub(crate) fn announce(&self, registry: &Registry) {
+        if let Some(link) = &self.link {
+            link.applied.store(registry.changed().0, Ordering::Release);
+        }
+    }
 }
 
 /// Who sent a hello.
@@ -90,12 +107,28 @@ impl Caller {
             Self::Authenticated { name, id, .. } => Some((name, id)),
         }
     }
+
+    /// The part of `rest`, the bytes after a hello's body, that goes into the session-open entry. An
+    /// anonymous client that calls itself by an issued name is logged without a name.
+    pub(super) fn logged_name<'a>(
+        &self,
+        registry: &Registry,
+        rest: &'a [u8],
+        max: usize,
+    ) -> &'a [u8] {
+        if self.credential().is_some() {
+            return &rest[..size_of::<SessionCredential>()];
+        }
+        let name = &rest[..rest.len().min(max)];
+        let issued = IdentityName::parse(name).ok().and_then(|name| registry.find(name));
+        if issued.is_some() { &[] } else { name }
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub fn link_identities(&mut self, link: IdentityLink) {
         self.serving.identities.link = Some(link);
-        self.take_identity_keys();
+        self.serving.identities.take_keys();
     }
 
     /// Verifies the proof in a hello, whose bytes after `body` are `rest`. Returns `None` if the hello
@@ -151,38 +184,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let refusal = RefuseBody { nonce: body.nonce, reason: reason.into(), reserved: 0.into() };
         let header = self.header(DatagramKind::Refuse, now);
-        self.answer_hello(from, &header, refusal.as_bytes(), &[]);
+        self.clients.answer_hello(from, &header, refusal.as_bytes(), &[], &mut self.network);
         None
-    }
-
-    /// The part of `rest`, the bytes after a hello's body, that goes into the session-open entry. An
-    /// anonymous client that calls itself by an issued name is logged without a name.
-    pub(super) fn logged_name<'a>(&self, caller: &Caller, rest: &'a [u8], max: usize) -> &'a [u8] {
-        if caller.credential().is_some() {
-            return &rest[..size_of::<SessionCredential>()];
-        }
-        let name = &rest[..rest.len().min(max)];
-        let identities = self.state.identities();
-        let issued =
-            IdentityName::parse(name).ok().and_then(|name| identities.registry().find(name));
-        if issued.is_some() { &[] } else { name }
     }
 
     /// Takes what the identity handler has sent. A change that cannot be appended is dropped, and the
     /// operator's command sends it again.
     pub(crate) fn on_identity_message(&mut self, now: Now) {
-        self.take_identity_keys();
+        self.serving.identities.take_keys();
         while let Some((record, by)) =
             self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))
         {
-            if self.may_append(now) {
+            if self.work.may_append(now.at) {
                 self.append_entry(now, Kind::GroupSetting, &[record.as_bytes(), by.bytes()]);
             }
         }
         while let Some((change, by)) =
             self.serving.identities.names().and_then(|it| it.next_change())
         {
-            if self.may_append(now) {
+            if self.work.may_append(now.at) {
                 self.append_entry(
                     now,
                     Kind::GroupSetting,
@@ -191,25 +211,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         }
         self.follow_identities(now);
-    }
-
-    fn take_identity_keys(&mut self) {
-        if let Some(keys) = self.serving.identities.link.as_ref().and_then(|link| mail(&link.keys))
-        {
-            self.serving.identities.keys = keys;
-        }
-    }
-
-    pub(super) fn may_append(&self, now: Now) -> bool {
-        matches!(&self.work, Work::Leader(leading)
-            if leading.opened && !leading.pauses() && leading.accepts(now.at))
-    }
-
-    /// Tells the output server of applied changes. It must precede the output of later entries.
-    pub(crate) fn announce_identities(&self) {
-        if let Some(link) = &self.serving.identities.link {
-            link.applied.store(self.state.identities().registry().changed().0, Ordering::Release);
-        }
     }
 
     /// Acts on applied changes. A leader must call it before it takes another command.
@@ -237,7 +238,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Returns whether there was room to close all revoked sessions. The others lose their channel.
     fn close_revoked(&mut self, now: Now) -> bool {
-        let (mut session, mut all) = (SessionId(0), self.may_append(now));
+        let (mut session, mut all) = (SessionId(0), self.work.may_append(now.at));
         loop {
             let next = self.state.identities().next_revoked(session);
             let Some(next) = next.filter(|_| !self.planted(Mutant::KeepRevokedSessions)) else {

@@ -66,7 +66,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let body = RefuseBody { nonce: U64::new(hello.nonce()), reason, reserved: U32::new(0) };
         let mut header = self.header(DatagramKind::Refuse, now);
         header.stamp = self.clients.invitations.draw().into();
-        self.answer_hello(from, &header, body.as_bytes(), &[]);
+        self.clients.answer_hello(from, &header, body.as_bytes(), &[], &mut self.network);
         false
     }
 }

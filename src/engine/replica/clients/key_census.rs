@@ -10,12 +10,11 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 
-use crate::core::{Core, Work};
+use super::Clients;
+use crate::core::Work;
 use quorate_base::types::SessionId;
-use quorate_journal::SegmentMemory;
-use quorate_machine::service::Service;
+use quorate_machine::session::Sessions;
 use quorate_transport::channel::table::ChannelIndex;
-use quorate_transport::stream::network::Network;
 
 /// The channels that one step looks at.
 const STEP_CHANNELS: usize = 256;
@@ -50,33 +49,30 @@ impl KeyCensus {
     pub fn new(wanted: Arc<AtomicU8>, results: Sender<Census>, readers: Sender<IpAddr>) -> Self {
         Self { wanted, results, readers, pass: Census::default(), next_channel: 0 }
     }
-}
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    pub(super) fn note_reader_key(&self, from: SocketAddr, key_id: u8) {
-        let link = self.serving.identities.link.as_ref();
-        let Some(census) = link.and_then(|link| link.census.as_deref()) else { return };
-        let key = census.wanted.load(Ordering::Relaxed);
+    /// Reports the host of a local read that lacks the new key.
+    pub(super) fn note_reader(&self, from: SocketAddr, key_id: u8) {
+        let key = self.wanted.load(Ordering::Relaxed);
         if key != 0 && key_id != 0 && key_id != key {
-            let _ = census.readers.try_send(from.ip()); // a reader that stays is seen again
+            let _ = self.readers.try_send(from.ip()); // a reader that stays is seen again
         }
     }
 
-    pub(crate) fn take_key_census(&mut self) {
-        let link = self.serving.identities.link.as_mut();
-        let Some(census) = link.and_then(|link| link.census.as_deref_mut()) else { return };
-        let key = census.wanted.load(Ordering::Relaxed);
-        if key == 0 || !matches!(&self.work, Work::Leader(leading) if leading.opened) {
-            census.pass.key = 0;
+    /// Looks at the next few channels, and reports the census after the last one.
+    pub(crate) fn step(&mut self, work: &Work, clients: &Clients, sessions: &Sessions) {
+        let key = self.wanted.load(Ordering::Relaxed);
+        if key == 0 || !matches!(work, Work::Leader(leading) if leading.opened) {
+            self.pass.key = 0;
             return;
         }
-        let (pass, clients) = (&mut census.pass, &self.clients);
+        let pass = &mut self.pass;
         if pass.key != key {
-            (*pass, census.next_channel) = (Census { key, ..Census::default() }, 0);
+            *pass = Census { key, ..Census::default() };
+            self.next_channel = 0;
         }
-        let channels = (census.next_channel as u32..).map(ChannelIndex);
+        let channels = (self.next_channel as u32..).map(ChannelIndex);
         for (channel, ingress) in
-            channels.zip(&clients.ingress[census.next_channel..]).take(STEP_CHANNELS)
+            channels.zip(&clients.ingress[self.next_channel..]).take(STEP_CHANNELS)
         {
             let has_other_key = ingress.key_id != 0 && ingress.key_id != key;
             if has_other_key && clients.channels.find(ingress.session) == Some(channel) {
@@ -88,11 +84,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             // Only the gateway's own hello had a key, and the gateway may return with the old one.
             pass.unconnected += usize::from(clients.channels.has_lost_gateway(channel));
         }
-        census.next_channel += STEP_CHANNELS;
-        if census.next_channel >= clients.ingress.len() {
-            let sessions = self.state.sessions().count();
-            pass.unconnected += sessions.saturating_sub(clients.channels.open_count());
-            let _ = census.results.try_send(*pass); // another pass follows
+        self.next_channel += STEP_CHANNELS;
+        if self.next_channel >= clients.ingress.len() {
+            pass.unconnected += sessions.count().saturating_sub(clients.channels.open_count());
+            let _ = self.results.try_send(*pass); // another pass follows
             pass.key = 0;
         }
     }

@@ -13,6 +13,7 @@
 //! * A replaced client gets no channel, and a resent command gets a stored reply
 //!   only if it has the same bytes.
 
+mod channel_refusal;
 mod early;
 pub(super) mod forward;
 mod gateway;
@@ -27,6 +28,7 @@ pub mod names;
 mod order;
 pub mod queries;
 mod quotas;
+mod read_index;
 mod release;
 mod renewal;
 mod replies;
@@ -43,15 +45,16 @@ use std::collections::VecDeque;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::channel_refusal::ChannelRefusal;
 use self::early::EarlyHellos;
 use self::forward::Forwarding;
 use self::gateway::{GATEWAYS_WAITING_MAX, Origin};
-use self::holders::Admission;
+use self::holders::{Admission, was_replaced};
 use self::identities::Caller;
 use self::identities::IdentityState;
 use self::invitations::Invitations;
 use self::local_reads::Locals;
-use self::queries::{Asked, Queries};
+use self::queries::{Answered, Asked, Queries};
 use self::renewal::{Claim, Verdict as Renewal};
 use self::reply_run::ReplyRun;
 use self::resent::Comparison;
@@ -118,7 +121,7 @@ pub(super) struct Serving {
     pub(super) forwarding: Forwarding,
     pub(super) locals: Locals,
     pub(super) queries: Queries,
-    identities: IdentityState,
+    pub(super) identities: IdentityState,
 }
 
 impl Serving {
@@ -384,6 +387,80 @@ impl Clients {
         }
         Some(opened.lane())
     }
+
+    /// Receives a batch, without overwriting commands that are still waiting in the network's memory.
+    #[inline(always)]
+    pub(super) fn poll(&mut self, network: &mut impl Network) -> usize {
+        if self.channels.borrows_input() {
+            if let Some(batch) = network.poll_keeping() {
+                return batch;
+            }
+            self.channels.recall_input(&network.lent());
+        }
+        network.poll()
+    }
+
+    /// Writes an answer without a reply. Returns whether there was room.
+    pub(super) fn notify(
+        &mut self,
+        channel: ChannelIndex,
+        kind: AnswerKind,
+        command: ClientSequence,
+        counters: &mut Counters,
+    ) -> bool {
+        let header = AnswerHeader::new(kind, command, Sequence(0));
+        let reported = self.channels.answer(channel, header, &[]).is_ok();
+        if reported {
+            counters.answered(kind);
+        } else {
+            self.note_unanswered(channel);
+        }
+        reported
+    }
+
+    fn query_id(
+        &self,
+        channel: ChannelIndex,
+        session: SessionId,
+        number: ClientSequence,
+    ) -> QueryId {
+        let mark = self.channels.end(channel).epoch();
+        QueryId { asker: session.0, number: number.0, mark, is_local: false }
+    }
+
+    /// Answers the query at the front of its channel with `run`. Returns false if the answer has no room.
+    fn answer_query(
+        &mut self,
+        query: &PendingQuery,
+        lent: &Lent<'_>,
+        counters: &mut Counters,
+        run: impl FnOnce(Asked<'_>, &mut Reply<'_>) -> Answered,
+    ) -> bool {
+        let channel = query.channel;
+        let id = self.query_id(channel, query.session, ClientSequence(0));
+        let Self { channels, scratch, .. } = self;
+        let Some(message) = channels.messages(channel, lent).next() else {
+            return true;
+        };
+        let number = message.request().client_sequence();
+        let half = scratch.len() / 2;
+        let (question, space) = scratch.split_at_mut(message.payload.len().min(half));
+        if question.len() < message.payload.len() {
+            return self.notify(channel, AnswerKind::TooLong, number, counters);
+        }
+        message.payload.copy_to(question);
+        let mut reply = Reply::new(space);
+        let asked = Asked { id: QueryId { number: number.0, ..id }, request: question };
+        let answered = run(asked, &mut reply);
+        let (kind, code) = match answered.result {
+            Ok(()) => (AnswerKind::Applied, 0),
+            Err(rejection) => (AnswerKind::Rejected, rejection.0),
+        };
+        let mut header = AnswerHeader::new(kind, number, answered.seen.sequence);
+        header.flags = ANSWER_TO_QUERY;
+        header.code = code.into();
+        channels.answer(channel, header, &[reply.written()]).is_ok()
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -454,7 +531,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.clients.early.keep(from, hello); // its session may be unapplied
         }
         if session.0 != 0 {
-            if self.was_replaced(&body, hello.claimant) {
+            if was_replaced(self.state.sessions(), &body, hello.claimant) {
                 return self.refuse_claim(
                     now,
                     from,
@@ -553,7 +630,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             .get()
             .clamp(self.settings.session_timeout_ns.0, self.settings.session_timeout_ns.1);
         let open = SessionOpen { nonce: body.nonce, timeout: U64::new(timeout) };
-        let name = self.logged_name(&caller, name, NAME_BYTES_MAX);
+        let name = caller.logged_name(self.state.identities().registry(), name, NAME_BYTES_MAX);
         self.append_for_hello(now, pending, Kind::SessionOpen, &[open.as_bytes(), name]);
     }
 
@@ -643,9 +720,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Admission::Later => return false,
         }
         let channel = self.clients.channels.find(session);
-        let is_repeated = channel.is_some_and(|it| self.channel_client(it) == hello.sender());
+        let is_repeated =
+            channel.is_some_and(|it| self.clients.channel_client(it) == hello.sender());
         if hello.claimant.is_strict && !is_repeated && !self.record_strict_order(now, session) {
-            if !self.may_append(now) {
+            if !self.work.may_append(now.at) {
                 return false;
             }
             self.refuse_for_lack_of_room(now, &hello, true);
@@ -680,7 +758,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let proof = mac.map(|mac| WelcomeProof::new(mac, &body));
         let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
-        self.answer_hello(hello.from, &header, body.as_bytes(), proof);
+        self.clients.answer_hello(hello.from, &header, body.as_bytes(), proof, &mut self.network);
         true
     }
 
@@ -705,14 +783,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         });
         let body = RefuseBody { nonce, reason: U32::new(reason as u32), reserved };
         let header = self.header(DatagramKind::Refuse, now);
-        self.answer_hello(to, &header, body.as_bytes(), &[]);
+        self.clients.answer_hello(to, &header, body.as_bytes(), &[], &mut self.network);
     }
 
     /// Sends a client the leader's address as text. The text is empty if the leader is unknown.
     pub(super) fn redirect(&mut self, now: Now, to: SocketAddr, channel: Option<ChannelHeader>) {
-        let leader = self.leader().and_then(|node| self.settings.index_of(node));
+        let leader = self.work.leader(self.settings.identity.node);
         let mut text = Text::default();
-        if let Some(index) = leader {
+        if let Some(index) = leader.and_then(|node| self.settings.index_of(node)) {
             text.address(self.settings.peers[index].address);
         }
         let mut header = self.header(DatagramKind::Redirect, now);
@@ -743,58 +821,29 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             Err(Some(channel)) => {
                 // The channel is of another leader or an earlier term. The client must send a new hello.
-                self.refuse_channel(now, from, channel, RefuseReason::UnknownSession);
+                let refusal = ChannelRefusal::new(
+                    self.header(DatagramKind::Refuse, now),
+                    RefuseReason::UnknownSession,
+                );
+                refusal.send(from, channel, &mut self.network, &mut self.counters);
             }
             Err(None) => {}
         }
     }
 
-    fn refuse_channel(
-        &mut self,
-        now: Now,
-        to: SocketAddr,
-        channel: ChannelHeader,
-        reason: RefuseReason,
-    ) {
-        self.counters.refused(reason);
-        let reason = U32::new(reason as u32);
-        let body = RefuseBody { nonce: U64::new(0), reason, reserved: U32::new(0) };
-        let mut header = self.header(DatagramKind::Refuse, now);
-        header.flags |= FLAG_LANE;
-        let to = Destination::Address(to);
-        self.network.send(to, &header, channel.as_bytes(), body.as_bytes());
-    }
-
-    fn refuse_open_channel(&mut self, now: Now, channel: ChannelIndex, reason: RefuseReason) {
-        let end = self.clients.channels.end(channel);
-        let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
-        self.refuse_channel(now, end.peer(), ChannelHeader { session, epoch }, reason);
-    }
-
-    /// Notifies all clients, including idle ones, that the quorum is lost: `CHANNELS_MAX` per duty cycle.
-    /// A client that misses this is refused when it next sends a request.
-    fn notify_clients_of_no_quorum(&mut self, now: Now) -> usize {
-        let mut reported = 0;
-        while reported < CHANNELS_MAX {
-            let Work::Leader(leading) = &mut self.work else { break };
-            let Some(channel) = self.clients.channels.open_from(leading.channels_notified) else {
-                break;
-            };
-            leading.channels_notified = ChannelIndex(channel.0 + 1);
-            reported += 1;
-            self.refuse_open_channel(now, channel, RefuseReason::NoQuorum);
-        }
-        reported
-    }
-
     /// Notifies all clients that this node is stopping, so that they need not wait for a timeout. The
     /// next leader knows whether their unanswered commands are in the log.
     pub(super) fn notify_clients_of_leadership_end(&mut self, now: Now) {
-        let mut from = ChannelIndex(0);
-        while let Some(channel) = self.clients.channels.open_from(from) {
-            from = ChannelIndex(channel.0 + 1);
-            self.refuse_open_channel(now, channel, RefuseReason::Stopping);
-        }
+        let refusal =
+            ChannelRefusal::new(self.header(DatagramKind::Refuse, now), RefuseReason::Stopping);
+        let mut first = ChannelIndex(0);
+        self.clients.refuse_channels(
+            &mut first,
+            usize::MAX,
+            &refusal,
+            &mut self.network,
+            &mut self.counters,
+        );
     }
 
     /// Takes client requests, writes outstanding answers and expires sessions. Returns the number of
@@ -810,7 +859,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.answer_queries(now);
         }
         if !self.clients.owing.is_empty() {
-            self.settle_owed();
+            self.clients.settle_owed(&self.state);
         }
         let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
         if now.at >= self.clients.expiry_at && opened && !transfer_target {
@@ -827,7 +876,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.expire_session(now);
         let unanswered = self.clients.unanswered.take();
         if let Some(channel) = self.clients.channels.take_silent_blocker(now.at, unanswered) {
-            self.disconnect(now, channel);
+            let refusal = ChannelRefusal::new(
+                self.header(DatagramKind::Refuse, now),
+                RefuseReason::UnknownSession,
+            );
+            self.clients.disconnect(channel, &refusal, &mut self.network, &mut self.counters);
+            self.clients.untracked_end = self.log.tail().position;
         }
         if self.state.sessions().is_short_of_reply_space() {
             self.release_replies(now);
@@ -835,26 +889,28 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         key_expiry::append_if_due(self, now);
     }
 
-    /// Closes a channel, but not its session. The client answers the refusal with a hello.
-    #[cold]
-    fn disconnect(&mut self, now: Now, channel: ChannelIndex) {
-        if !self.clients.channels.is_carried(channel) {
-            self.refuse_open_channel(now, channel, RefuseReason::UnknownSession);
-        }
-        self.clients.channels.close(channel);
-        self.clients.untracked_end = self.log.tail().position;
-    }
-
     /// After the leadership has ended, answers every request with `NoQuorum`.
     #[cold]
     pub(super) fn reject_clients(&mut self, now: Now) -> usize {
         self.empty_gateways(now);
-        let mut work = self.notify_clients_of_no_quorum(now);
+        // Idle clients are notified too. A client that misses this is refused when it next sends a request.
+        let refusal =
+            ChannelRefusal::new(self.header(DatagramKind::Refuse, now), RefuseReason::NoQuorum);
+        let mut work = match &mut self.work {
+            Work::Leader(leading) => self.clients.refuse_channels(
+                &mut leading.channels_notified,
+                CHANNELS_MAX,
+                &refusal,
+                &mut self.network,
+                &mut self.counters,
+            ),
+            _ => 0,
+        };
         while work < MESSAGES_MAX {
             let Some(channel) = self.clients.channels.next_ready() else { break };
             let Some(request) = self.front_request(channel) else { continue };
             let number = request.client_sequence();
-            if !self.notify_client(channel, AnswerKind::NoQuorum, number) {
+            if !self.clients.notify(channel, AnswerKind::NoQuorum, number, &mut self.counters) {
                 self.clients.channels.put_back(channel);
                 break;
             }
@@ -862,16 +918,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.consume_request(now, channel);
         }
         work
-    }
-
-    #[inline(never)]
-    fn settle_owed(&mut self) {
-        for _ in 0..self.clients.owing.len() {
-            let Some(session) = self.clients.owing.pop() else { return };
-            if let Some(channel) = self.clients.channels.find(session) {
-                self.clients.settle(channel, &self.state);
-            }
-        }
     }
 
     /// Whether a lack of room in the log is because segment allocation fails, and not because the
@@ -888,14 +934,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         kind: AnswerKind,
         command: ClientSequence,
     ) -> bool {
-        let header = AnswerHeader::new(kind, command, Sequence(0));
-        let reported = self.clients.channels.answer(channel, header, &[]).is_ok();
-        if reported {
-            self.counters.answered(kind);
-        } else {
-            self.clients.note_unanswered(channel);
-        }
-        reported
+        self.clients.notify(channel, kind, command, &mut self.counters)
     }
 
     /// Records a query's read index and triggers a heartbeat. The query stays at the front of its
@@ -914,7 +953,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             _ => self.commit.0,
         };
         let number = self.front_request(channel).map(|request| request.client_sequence());
-        let is_kept = self.has_kept_answer(|| Some(self.query_id(channel, session, number?)));
+        let is_kept = self.serving.queries.has_kept_answer(self.fence.generation, || {
+            Some(self.clients.query_id(channel, session, number?))
+        });
         let query = PendingQuery { is_kept, channel, session, since: now.at, commit };
         if is_kept {
             self.clients.queries.push_front(query);
@@ -940,10 +981,23 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.clients.queries.pop_front();
                 continue;
             }
-            if !query.is_kept && self.rests_from_queries(now) {
+            if !query.is_kept && self.serving.queries.rests(now.at, &self.work, &self.settings) {
                 return;
             }
-            if !self.answer_query(now, query.channel, query.session) {
+            let at = (now.at, self.seen());
+            let run = |asked: Asked<'_>, reply: &mut Reply<'_>| {
+                let mut answered = self.serving.queries.answer(&mut self.state, at, asked, reply);
+                // The replicated state does not know of this node's disk.
+                if self.notifier.out_of_segments
+                    && asked.request == SPACE_QUERY
+                    && self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0
+                {
+                    reply.truncate(0);
+                    answered.result = reply.write(NO_SPACE_ANSWER);
+                }
+                answered
+            };
+            if !self.clients.answer_query(&query, &self.network.lent(), &mut self.counters, run) {
                 self.clients.note_unanswered(query.channel);
                 return; // no room for the answer now
             }
@@ -951,50 +1005,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.clients.ingress[query.channel.0 as usize].queries = false;
             self.consume_request(now, query.channel);
         }
-    }
-
-    fn query_id(
-        &self,
-        channel: ChannelIndex,
-        session: SessionId,
-        number: ClientSequence,
-    ) -> QueryId {
-        let mark = self.clients.channels.end(channel).epoch();
-        QueryId { asker: session.0, number: number.0, mark, is_local: false }
-    }
-
-    fn answer_query(&mut self, now: Now, channel: ChannelIndex, session: SessionId) -> bool {
-        let (at, id) = ((now.at, self.seen()), self.query_id(channel, session, ClientSequence(0)));
-        let Clients { channels, scratch, .. } = &mut self.clients;
-        let Some(message) = channels.messages(channel, &self.network.lent()).next() else {
-            return true;
-        };
-        let number = message.request().client_sequence();
-        let half = scratch.len() / 2;
-        let (question, space) = scratch.split_at_mut(message.payload.len().min(half));
-        if question.len() < message.payload.len() {
-            return self.notify_client(channel, AnswerKind::TooLong, number);
-        }
-        message.payload.copy_to(question);
-        let mut reply = Reply::new(space);
-        let asked = Asked { id: QueryId { number: number.0, ..id }, request: question };
-        let mut answered = self.serving.queries.answer(&mut self.state, at, asked, &mut reply);
-        // The replicated state does not know of this node's disk.
-        if self.notifier.out_of_segments
-            && question == SPACE_QUERY
-            && self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0
-        {
-            reply.truncate(0);
-            answered.result = reply.write(NO_SPACE_ANSWER);
-        }
-        let (kind, code) = match answered.result {
-            Ok(()) => (AnswerKind::Applied, 0),
-            Err(rejection) => (AnswerKind::Rejected, rejection.0),
-        };
-        let mut header = AnswerHeader::new(kind, number, answered.seen.sequence);
-        header.flags = ANSWER_TO_QUERY;
-        header.code = code.into();
-        channels.answer(channel, header, &[reply.written()]).is_ok()
     }
 
     /// Appends a session-close entry. The channel closes when that is applied, or at once after a

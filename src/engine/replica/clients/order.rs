@@ -16,7 +16,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// not possible now.
     pub(super) fn record_strict_order(&mut self, now: Now, session: SessionId) -> bool {
         self.state.sessions().is_strict(session)
-            || self.may_append(now)
+            || self.work.may_append(now.at)
                 && self.append_entry(
                     now,
                     Kind::GroupSetting,

@@ -8,7 +8,8 @@
 //! their answers, commands advance, and a leader hears its quorum again.
 
 use super::kept::Kept;
-use crate::core::{Core, Now, Work};
+use crate::core::{Core, Work};
+use crate::settings::CoreSettings;
 use quorate_base::link::QueryId;
 use quorate_base::types::{Generation, Nanos, Position, Sequence, SessionId, Term};
 use quorate_journal::SegmentMemory;
@@ -131,6 +132,26 @@ impl Queries {
         }
         self.rejected.push((id, now));
     }
+
+    /// Ends the rest if it is over. Returns whether no new query may run yet.
+    pub(crate) fn rests(&mut self, now: Nanos, work: &Work, settings: &CoreSettings) -> bool {
+        self.kept.expire(now);
+        self.rest_until.take_if(|until| now >= *until);
+        self.unheard_since.take_if(|since| match work {
+            Work::Leader(it) => now >= *since && !it.awaits_echo(now, *since, settings),
+            _ => true,
+        });
+        self.rest_until.is_some() || self.unheard_since.is_some()
+    }
+
+    /// Whether the query that `id` computes has run already.
+    pub(super) fn has_kept_answer(
+        &self,
+        generation: Generation,
+        id: impl FnOnce() -> Option<QueryId>,
+    ) -> bool {
+        !self.kept.is_empty() && id().is_some_and(|id| self.kept.has(&id, generation))
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -138,24 +159,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (kept, rejected) = (Kept::new(), Vec::with_capacity(REJECTED_MAX));
         self.serving.queries =
             Queries { runner: Some(runner), kept, rejected, ..Queries::default() };
-    }
-
-    /// Ends the rest if it is over. Returns whether no new query may run yet.
-    pub(crate) fn rests_from_queries(&mut self, now: Now) -> bool {
-        let (queries, settings) = (&mut self.serving.queries, &self.settings);
-        queries.kept.expire(now.at);
-        queries.rest_until.take_if(|until| now.at >= *until);
-        queries.unheard_since.take_if(|since| match &self.work {
-            Work::Leader(it) => now.at >= *since && !it.awaits_echo(now.at, *since, settings),
-            _ => true,
-        });
-        queries.rest_until.is_some() || queries.unheard_since.is_some()
-    }
-
-    /// Whether the query that `id` computes has run already.
-    pub(super) fn has_kept_answer(&self, id: impl FnOnce() -> Option<QueryId>) -> bool {
-        let kept = &self.serving.queries.kept;
-        !kept.is_empty() && id().is_some_and(|id| kept.has(&id, self.fence.generation))
     }
 
     pub(super) fn seen(&self) -> Seen {

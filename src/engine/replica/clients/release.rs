@@ -13,43 +13,26 @@
 
 use zerocopy::IntoBytes;
 
+use super::Clients;
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_machine::session::Sessions;
 use quorate_transport::channel::table::ChannelIndex;
 use quorate_transport::stream::network::Network;
 
 /// The channels that one call looks at.
 const LOOKS: usize = 128;
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Looks at the next few channels, and releases the replies that their clients have received.
-    #[cold]
-    pub(super) fn release_replies(&mut self, now: Now) {
-        let accepts = matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
-        if !accepts {
-            return;
-        }
-        let count = self.clients.ingress.len();
-        for _ in 0..LOOKS.min(count) {
-            let index = (self.clients.release_cursor + 1) % count;
-            self.clients.release_cursor = index;
-            let Some(entry) = self.release_entry(ChannelIndex(index as u32)) else { continue };
-            if !self.append_entry(now, Kind::CommandBatch, &[entry.as_bytes()]) {
-                return;
-            }
-            self.clients.ingress[index].released = ClientSequence(entry.received_through.get());
-        }
-    }
-
+impl Clients {
     /// The entry for a channel whose session is idle and has replies to release.
-    fn release_entry(&self, channel: ChannelIndex) -> Option<CommandPrefix> {
-        let (channels, ingress) =
-            (&self.clients.channels, &self.clients.ingress[channel.0 as usize]);
-        let info = self.state.sessions().info(ingress.session)?;
+    fn release_entry(&self, channel: ChannelIndex, sessions: &Sessions) -> Option<CommandPrefix> {
+        let channels = &self.channels;
+        let ingress = &self.ingress[channel.0 as usize];
+        let info = sessions.info(ingress.session)?;
         if channels.find(ingress.session) != Some(channel)
             || ingress.appended > info.last
             || ingress.closing
@@ -69,5 +52,29 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             client_sequence: info.last.0.into(),
             received_through: through.into(),
         })
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Looks at the next few channels, and releases the replies that their clients have received.
+    #[cold]
+    pub(super) fn release_replies(&mut self, now: Now) {
+        let accepts = matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
+        if !accepts {
+            return;
+        }
+        let count = self.clients.ingress.len();
+        for _ in 0..LOOKS.min(count) {
+            let index = (self.clients.release_cursor + 1) % count;
+            self.clients.release_cursor = index;
+            let channel = ChannelIndex(index as u32);
+            let Some(entry) = self.clients.release_entry(channel, self.state.sessions()) else {
+                continue;
+            };
+            if !self.append_entry(now, Kind::CommandBatch, &[entry.as_bytes()]) {
+                return;
+            }
+            self.clients.ingress[index].released = ClientSequence(entry.received_through.get());
+        }
     }
 }

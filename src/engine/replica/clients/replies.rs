@@ -211,6 +211,17 @@ impl Clients {
         }
         Some(next - start)
     }
+
+    /// Writes the replies that did not fit earlier.
+    #[inline(never)]
+    pub(super) fn settle_owed(&mut self, state: &State<impl Service>) {
+        for _ in 0..self.owing.len() {
+            let Some(session) = self.owing.pop() else { return };
+            if let Some(channel) = self.channels.find(session) {
+                self.settle(channel, state);
+            }
+        }
+    }
 }
 
 #[inline(always)]

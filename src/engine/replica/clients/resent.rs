@@ -8,6 +8,7 @@
 //! * After a mismatch no command of that client is appended. Its numbering differs from the session's,
 //!   so a command with a new number may be one that was applied under another.
 
+use super::Clients;
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::limits::RUN_COMMANDS_MAX;
@@ -15,7 +16,7 @@ use quorate_base::mutants::Mutant;
 use quorate_base::types::{ClientSequence, Sequence};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::{CloseReason, Rejection, Service};
-use quorate_machine::session::possible_digests;
+use quorate_machine::session::{State, possible_digests};
 use quorate_transport::channel::message::{AnswerHeader, AnswerKind, Request, RequestHeader};
 use quorate_transport::channel::packed::Commands;
 use quorate_transport::channel::table::ChannelIndex;
@@ -34,6 +35,31 @@ pub(crate) struct Comparison {
 impl Comparison {
     pub(super) fn new(last: ClientSequence, mismatched: bool) -> Option<Self> {
         (last.0 > 0 || mismatched).then_some(Self { last: last.0, through: 0, mismatched })
+    }
+}
+
+impl Clients {
+    /// Writes the outstanding replies, and then a rejection. Returns whether there was room.
+    fn reject_in_order(
+        &mut self,
+        channel: ChannelIndex,
+        number: u64,
+        rejection: Rejection,
+        state: &State<impl Service>,
+    ) -> bool {
+        self.settle(channel, state);
+        let command = ClientSequence(number);
+        let mut header = AnswerHeader::new(AnswerKind::Rejected, command, Sequence(0));
+        header.code = rejection.0.into();
+        let answered = &mut self.ingress[channel.0 as usize].answered;
+        let written = *answered == Some(ClientSequence(number - 1))
+            && self.channels.answer(channel, header, &[]).is_ok();
+        if written {
+            *answered = Some(command);
+        } else {
+            self.note_unanswered(channel);
+        }
+        written
     }
 }
 
@@ -57,7 +83,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ingress.answered = Some(ClientSequence(comparison.through));
         }
         if first.saturating_sub(1) > comparison.through {
-            self.notify_client(channel, AnswerKind::Gap, ClientSequence(first));
+            self.clients.notify(
+                channel,
+                AnswerKind::Gap,
+                ClientSequence(first),
+                &mut self.counters,
+            );
             self.consume_request(now, channel);
             return true;
         }
@@ -80,7 +111,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if let Some(rejection) = rejection {
                 comparison.mismatched = true;
                 self.clients.ingress[channel.0 as usize].comparison = Some(comparison);
-                if !self.reject_in_order(channel, number, rejection) {
+                if !self.clients.reject_in_order(channel, number, rejection, &self.state) {
                     // The request stays. The client's next datagram makes the channel ready again.
                     return true;
                 }
@@ -119,28 +150,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         digests[0] = possible_digests(kind, self.clients.resent.contiguous(payload));
         Some(1)
-    }
-
-    /// Writes the outstanding replies, and then a rejection. Returns whether there was room.
-    fn reject_in_order(
-        &mut self,
-        channel: ChannelIndex,
-        number: u64,
-        rejection: Rejection,
-    ) -> bool {
-        self.clients.settle(channel, &self.state);
-        let command = ClientSequence(number);
-        let mut header = AnswerHeader::new(AnswerKind::Rejected, command, Sequence(0));
-        header.code = rejection.0.into();
-        let answered = &mut self.clients.ingress[channel.0 as usize].answered;
-        let written = *answered == Some(ClientSequence(number - 1))
-            && self.clients.channels.answer(channel, header, &[]).is_ok();
-        if written {
-            *answered = Some(command);
-        } else {
-            self.clients.note_unanswered(channel);
-        }
-        written
     }
 
     /// Takes a request for all stored replies, which must precede the channel's commands. Returns

@@ -41,10 +41,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the entry that raises the level. Without room or a quorum nothing happens, and control
     /// asks again.
     pub(crate) fn raise_level(&mut self, level: u64, now: Now) {
-        let ready = match &self.work {
-            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
-            _ => false,
-        };
+        let ready = self.work.may_append(now.at);
         let needed = level > self.state.feature_level()
             && self.cluster.levels.appended != Some((self.fence, level));
         let initial = self.settings.durability;

@@ -3,13 +3,14 @@
 
 use crossbeam_channel::{Receiver, Sender};
 
-use crate::core::{Core, Now, Work};
+use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::link::mail;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_machine::service::fix_acceptor::{Copier, Operation, Table};
+use quorate_machine::session::State;
 use quorate_transport::stream::network::Network;
 
 /// The time between two copies, ns.
@@ -28,7 +29,7 @@ pub struct FixLink {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct FixSessions {
+pub(crate) struct FixSessions {
     /// `None` if the service does not accept FIX sessions.
     link: Option<(FixLink, Copier)>,
     /// The table, while it is being filled.
@@ -36,6 +37,30 @@ pub(super) struct FixSessions {
     /// The last entry that the control thread's copy includes.
     copied: Sequence,
     copy_due: Nanos,
+}
+
+impl FixSessions {
+    #[inline]
+    pub(crate) fn is_copying(&self) -> bool {
+        self.unfinished.is_some()
+    }
+
+    /// Takes one step of a copy, if one is due or unfinished.
+    pub(crate) fn publish(&mut self, now: Nanos, state: &mut State<impl Service>) {
+        let Some((link, copier)) = &mut self.link else { return };
+        let is_due = now >= self.copy_due && state.sequence() != self.copied;
+        let table = self.unfinished.take().or_else(|| is_due.then(|| mail(&link.spare))?);
+        let Some(mut table) = table else { return };
+        if !state.copy_fix_sessions(copier, &mut table) {
+            self.unfinished = Some(table);
+            return;
+        }
+        let interval = COPY_INTERVAL_NS + table.rows.len() as u64 * INTERVAL_PER_SESSION_NS;
+        self.copied = table.entry;
+        self.copy_due = now.plus(interval);
+        // The channel has room for the only table. It fails only after control has ended.
+        let _ = link.copies.try_send(table);
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -49,33 +74,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         while let Some(operation) =
             self.cluster.fix.link.as_ref().and_then(|(link, _)| mail(&link.operations))
         {
-            let is_ready = matches!(&self.work, Work::Leader(leading)
-                if leading.opened && !leading.pauses() && leading.accepts(now.at));
-            if is_ready {
+            if self.work.may_append(now.at) {
                 self.append_entry(now, Kind::GroupSetting, &[&operation.payload()]);
             }
         }
-    }
-
-    #[inline]
-    pub(crate) fn is_copying_fix_sessions(&self) -> bool {
-        self.cluster.fix.unfinished.is_some()
-    }
-
-    /// Takes one step of a copy, if one is due or unfinished.
-    pub(crate) fn publish_fix_sessions(&mut self, now: Now) {
-        let fix = &mut self.cluster.fix;
-        let Some((link, copier)) = &mut fix.link else { return };
-        let is_due = now.at >= fix.copy_due && self.state.sequence() != fix.copied;
-        let table = fix.unfinished.take().or_else(|| is_due.then(|| mail(&link.spare))?);
-        let Some(mut table) = table else { return };
-        if !self.state.copy_fix_sessions(copier, &mut table) {
-            fix.unfinished = Some(table);
-            return;
-        }
-        let interval = COPY_INTERVAL_NS + table.rows.len() as u64 * INTERVAL_PER_SESSION_NS;
-        (fix.copied, fix.copy_due) = (table.entry, now.at.plus(interval));
-        // The channel has room for the only table. It fails only after control has ended.
-        let _ = link.copies.try_send(table);
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use zerocopy::IntoBytes;
 
-use crate::core::{Core, Now, Work};
+use crate::core::{Core, Now};
+use crate::notify::Notifier;
 use crate::settings::CoreSettings;
 use quorate_base::frame::Kind;
 use quorate_base::frame::capacity::{LimitId, PerLimit};
@@ -21,7 +22,7 @@ use quorate_transport::stream::network::Network;
 const USAGE_INTERVAL_NS: u64 = 100 * Nanos::MILLISECOND;
 
 #[derive(Debug, Default)]
-pub(super) struct RaisedLimits {
+pub(crate) struct RaisedLimits {
     /// The raised limits that control knows of.
     reported: PerLimit,
     usage: Arc<Usage>,
@@ -32,6 +33,46 @@ impl RaisedLimits {
     pub(super) fn new<S: Service>(settings: &mut CoreSettings, state: &State<S>) -> Self {
         follow(settings, state.raised_limits());
         Self { reported: *state.raised_limits(), ..Self::default() }
+    }
+
+    /// Whether an applied entry has raised a limit since the last report to control.
+    pub(crate) fn have_changed(&self, state: &State<impl Service>) -> bool {
+        *state.raised_limits() != self.reported
+    }
+
+    /// Follows and reports a limit that the last applied entry has raised.
+    #[cold]
+    pub(crate) fn adopt(
+        &mut self,
+        state: &State<impl Service>,
+        settings: &mut CoreSettings,
+        notifier: &mut Notifier,
+    ) {
+        let raised = *state.raised_limits();
+        let entry = state.sequence();
+        let before = core::mem::replace(&mut self.reported, raised);
+        follow(settings, &raised);
+        for id in LimitId::all().filter(|id| raised[id.index()] != before[id.index()]) {
+            notifier.send(CoreToControl::LimitRaised { id, to: raised[id.index()], entry });
+        }
+    }
+
+    pub(crate) fn publish_usage(&mut self, now: Nanos, state: &mut State<impl Service>) {
+        if now < self.usage_due {
+            return;
+        }
+        self.usage_due = now.plus(USAGE_INTERVAL_NS);
+        self.measure_usage(state);
+    }
+
+    /// Publishes how much of each limit is in use.
+    pub(crate) fn measure_usage(&self, state: &mut State<impl Service>) {
+        state.sessions_mut().measure();
+        for id in LimitId::all() {
+            if let Some(used) = state.capacity(id).and_then(|capacity| capacity.used) {
+                self.usage.set(id, used);
+            }
+        }
     }
 }
 
@@ -57,47 +98,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the entry that raises a limit. Without log space or a quorum nothing happens, and the
     /// operator's program asks again.
     pub(crate) fn raise_limit(&mut self, id: LimitId, value: u64, by: Who, now: Now) {
-        let ready = match &self.work {
-            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
-            _ => false,
-        };
+        let ready = self.work.may_append(now.at);
         let is_higher = self.state.capacity(id).is_some_and(|capacity| value > capacity.limit);
         if ready && is_higher {
             self.append_entry(now, Kind::GroupSetting, &[id.entry(value).as_bytes(), by.bytes()]);
-        }
-    }
-
-    /// Whether an applied entry has raised a limit since the last report to control.
-    pub(crate) fn limits_changed(&self) -> bool {
-        *self.state.raised_limits() != self.cluster.limits.reported
-    }
-
-    /// Follows and reports a limit that the last applied entry has raised.
-    #[cold]
-    pub(crate) fn limits_applied(&mut self) {
-        let (raised, entry) = (*self.state.raised_limits(), self.state.sequence());
-        let before = core::mem::replace(&mut self.cluster.limits.reported, raised);
-        follow(&mut self.settings, &raised);
-        for id in LimitId::all().filter(|id| raised[id.index()] != before[id.index()]) {
-            self.notify_control(CoreToControl::LimitRaised { id, to: raised[id.index()], entry });
-        }
-    }
-
-    pub(crate) fn publish_usage(&mut self, now: Now) {
-        if now.at < self.cluster.limits.usage_due {
-            return;
-        }
-        self.cluster.limits.usage_due = now.at.plus(USAGE_INTERVAL_NS);
-        measure_usage(self);
-    }
-}
-
-/// Publishes how much of each limit is in use.
-pub(crate) fn measure_usage(core: &mut Core<impl Network, impl SegmentMemory, impl Service>) {
-    core.state.sessions_mut().measure();
-    for id in LimitId::all() {
-        if let Some(used) = core.state.capacity(id).and_then(|capacity| capacity.used) {
-            core.cluster.limits.usage.set(id, used);
         }
     }
 }

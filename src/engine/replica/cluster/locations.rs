@@ -3,9 +3,12 @@
 //! Every node decides in the same way whether a change is valid, when it applies the entry. The leader
 //! also checks before it appends, so that invalid changes rarely reach the log.
 
+use crossbeam_channel::Sender;
+
 use crate::core::{Core, Now, Work};
+use crate::notify::Notifier;
 use quorate_base::frame::Kind;
-use quorate_base::frame::locations::Record;
+use quorate_base::frame::locations::{Kept, Record};
 use quorate_base::link::CoreToControl;
 use quorate_base::types::{Leadership, Position, Sequence};
 use quorate_journal::SegmentMemory;
@@ -31,16 +34,49 @@ impl Placed {
         let (proposed, opened) = (Position(0), Leadership::default());
         Self { reported: state.locations().newest(), proposed, opened }
     }
+
+    /// Whether some applied changes have not been sent to control yet.
+    #[inline]
+    pub(crate) fn has_more(&self, state: &State<impl Service>) -> bool {
+        state.locations().newest() > self.reported
+    }
+
+    /// Sends applied changes to control, as far as the channel has room. A record that changed twice is
+    /// sent once, with its latest value.
+    #[inline]
+    pub(crate) fn report(
+        &mut self,
+        state: &State<impl Service>,
+        work: &Work,
+        fence: Leadership,
+        to_control: &Sender<(usize, Kept)>,
+        notifier: &mut Notifier,
+    ) {
+        while self.has_more(state)
+            && let Some((place, kept)) = state.locations().changed_after(self.reported)
+            && to_control.try_send((place, *kept)).is_ok()
+        {
+            self.reported = kept.newest();
+            notifier.wake_control = true;
+        }
+        // Control needs `Opened` only if the cluster has locations.
+        if let Work::Leader(leading) = work
+            && leading.opened
+            && self.reported > Sequence(0)
+            && self.opened != fence
+            && !self.has_more(state)
+        {
+            self.opened = fence;
+            notifier.send(CoreToControl::Opened(fence));
+        }
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends a record for control. If that is not possible now, nothing changes, and the requester
     /// tries again.
     pub(crate) fn append_location_record(&mut self, record: &Record, now: Now) {
-        let ready = match &self.work {
-            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
-            _ => false,
-        };
+        let ready = self.work.may_append(now.at);
         // Do not wait for a change that has been truncated since.
         let under_way = self.applied.0..self.log.tail().position;
         let waits = self.cluster.placed.proposed > under_way.start
@@ -51,34 +87,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && self.append_entry(now, Kind::Location, &[record.payload()])
         {
             self.cluster.placed.proposed = self.log.tail().position;
-        }
-    }
-
-    /// Whether some applied changes have not been sent to control yet.
-    pub(crate) fn has_more_locations(&self) -> bool {
-        self.state.locations().newest() > self.cluster.placed.reported
-    }
-
-    /// Sends applied changes to control, as far as the channel has room. A record that changed twice is
-    /// sent once, with its latest value.
-    pub(crate) fn report_locations(&mut self) {
-        while self.has_more_locations()
-            && let Some((place, kept)) =
-                self.state.locations().changed_after(self.cluster.placed.reported)
-            && self.link.to_locations.try_send((place, *kept)).is_ok()
-        {
-            self.cluster.placed.reported = kept.newest();
-            self.notifier.wake_control = true;
-        }
-        // Control needs `Opened` only if the cluster has locations.
-        if let Work::Leader(leading) = &self.work
-            && leading.opened
-            && self.cluster.placed.reported > Sequence(0)
-            && self.cluster.placed.opened != self.fence
-            && !self.has_more_locations()
-        {
-            self.cluster.placed.opened = self.fence;
-            self.notify_control(CoreToControl::Opened(self.fence));
         }
     }
 }

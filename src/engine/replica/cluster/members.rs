@@ -16,13 +16,14 @@ use core::net::SocketAddr;
 
 use crate::core::{Core, Now, Work};
 use crate::leader::quorum::{Progress, majority};
+use crate::leader::{LeaderPart, Leading};
 use crate::settings::{CoreSettings, PEERS_MAX, Peer};
 use quorate_base::frame::Kind;
 use quorate_base::frame::history::{Plan, Scope};
 use quorate_base::frame::members::{MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
-use quorate_base::link::{CoreToControl, ListInForce, ListRequest, MemberProgress};
-use quorate_base::types::{NodeId, Position};
+use quorate_base::link::{ListInForce, ListRequest, MemberProgress};
+use quorate_base::types::{Commit, NodeId, Position};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::HotLog;
 use quorate_machine::service::Service;
@@ -43,6 +44,13 @@ pub(crate) struct Listed {
     before: Vec<Peer>,
     /// By node id: addresses that override the listed ones.
     located: [Option<SocketAddr>; NODES_MAX],
+}
+
+/// The indexes that the peers had before a change of the list.
+struct Moves {
+    own_before: usize,
+    /// By new index. A new peer has `None`.
+    from: [Option<usize>; PEERS_MAX],
 }
 
 /// The peers of `list`, in list order.
@@ -106,6 +114,117 @@ impl Listed {
             peer.address = located.or(listed).unwrap_or(peer.address);
         }
     }
+
+    /// Whether [`Core::check_member_list`] has nothing to do.
+    #[inline(always)]
+    pub(crate) fn is_reported(&self, log: &HotLog<impl SegmentMemory>) -> bool {
+        self.reported && !log.has_new_list()
+    }
+
+    /// Overrides the listed address of a member, or ends the override.
+    pub(crate) fn locate(
+        &mut self,
+        node: NodeId,
+        address: Option<SocketAddr>,
+        peers: &mut [Peer],
+        network: &mut impl Network,
+    ) {
+        let Some(located) = self.located.get_mut(usize::from(node.0)) else {
+            return;
+        };
+        *located = address;
+        self.set_addresses(peers);
+        network.set_members(&mut peers.iter().map(|peer| (peer.node, peer.address)));
+    }
+
+    /// Puts `found` in force. Returns how the peers have moved, unless it is in force already.
+    fn adopt(&mut self, found: &ListInForce, settings: &mut CoreSettings) -> Option<Moves> {
+        if found.sequence == self.now.sequence {
+            self.now.end = found.end;
+            return None;
+        }
+        self.now = *found;
+        self.reported = false;
+        let own = settings.own_index();
+        mem::swap(&mut settings.peers, &mut self.before);
+        let now = &mut settings.peers;
+        let before = &self.before;
+        now.clear();
+        if found.list.is_empty() {
+            now.extend_from_slice(&self.configured);
+        } else {
+            now.extend(peers(&found.list));
+        }
+        if now.iter().all(|peer| peer.node != before[own].node) {
+            // This node has been removed, but the core still needs an index for itself.
+            now.push(Peer { voter: false, ..before[own] });
+        }
+        let mut from = [None; PEERS_MAX];
+        for (from, peer) in from.iter_mut().zip(now.iter()) {
+            *from = before.iter().position(|known| known.node == peer.node);
+        }
+
+        self.set_addresses(&mut settings.peers);
+        Some(Moves { own_before: own, from })
+    }
+}
+
+impl LeaderPart {
+    /// Updates the stream sender, whose receivers are the other peers in list order.
+    fn relist(&mut self, own_before: usize, from: &[Option<usize>], settings: &CoreSettings) {
+        let own = settings.own_index();
+        let others = from.iter().enumerate().filter(|(peer, _)| *peer != own);
+        let receivers =
+            others.map(|(_, from)| from.map(|peer| peer - usize::from(peer > own_before)));
+        self.sender.relist(receivers);
+        for other in 0..settings.peers.len() - 1 {
+            self.sender.set_paces(other, settings.other(other).voter);
+        }
+        self.sender.set_pace(pace(settings));
+    }
+}
+
+impl Leading {
+    fn relist(&mut self, from: &[Option<usize>], settings: &CoreSettings) {
+        let own = settings.identity.node;
+        moved(&mut self.others, from, Progress::default());
+        self.voters = settings.voters();
+        for (other, peer) in self.others.iter_mut().zip(&settings.peers) {
+            other.voter = peer.voter && peer.node != own;
+        }
+        moved(&mut self.rejoins, from, None);
+        moved(&mut self.wanted, from, false);
+        let transfer_target = self.transfer_target.take();
+        self.transfer_target =
+            transfer_target.and_then(|to| from.iter().position(|from| *from == Some(to)));
+    }
+
+    /// The progress of `node`, which control asks for before a membership change. `to_vote` marks an
+    /// observer that is about to be promoted.
+    pub(crate) fn member_progress(
+        &mut self,
+        node: NodeId,
+        to_vote: bool,
+        commit: Commit,
+        settings: &CoreSettings,
+    ) -> Option<MemberProgress> {
+        let peer = settings.index_of(node);
+        if !self.opened || self.over {
+            return None; // control asks again
+        }
+        let progress = peer.map_or_else(Progress::default, |peer| self.others[peer]);
+        if let Some(peer) = peer {
+            self.wanted[peer] |= to_vote;
+        }
+        let heard = progress.verified > Position(0);
+        Some(MemberProgress {
+            node,
+            term_opened: self.term_opened,
+            commit,
+            provisional: progress.provisional || progress.stateless || !heard,
+            promised: progress.promised,
+        })
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -144,51 +263,22 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Puts `found` in force.
     fn relist(&mut self, found: &ListInForce) {
-        if found.sequence == self.cluster.listed.now.sequence {
-            self.cluster.listed.now.end = found.end;
-            return;
+        if let Some(Moves { own_before, from }) =
+            self.cluster.listed.adopt(found, &mut self.settings)
+        {
+            self.move_peers(own_before, &from[..self.settings.peers.len()]);
         }
-        (self.cluster.listed.now, self.cluster.listed.reported) = (*found, false);
-        let own = self.settings.own_index();
-        mem::swap(&mut self.settings.peers, &mut self.cluster.listed.before);
-        let (now, before) = (&mut self.settings.peers, &self.cluster.listed.before);
-        now.clear();
-        if found.list.is_empty() {
-            now.extend_from_slice(&self.cluster.listed.configured);
-        } else {
-            now.extend(peers(&found.list));
-        }
-        if now.iter().all(|peer| peer.node != before[own].node) {
-            // This node has been removed, but the core still needs an index for itself.
-            now.push(Peer { voter: false, ..before[own] });
-        }
-        let mut from = [None; PEERS_MAX];
-        for (from, peer) in from.iter_mut().zip(now.iter()) {
-            *from = before.iter().position(|known| known.node == peer.node);
-        }
-        let peers = now.len();
-        self.cluster.listed.set_addresses(&mut self.settings.peers);
-        self.move_peers(own, &from[..peers]);
-    }
-
-    /// Overrides the listed address of a member, or ends the override.
-    pub(crate) fn locate(&mut self, node: NodeId, address: Option<SocketAddr>) {
-        let Some(located) = self.cluster.listed.located.get_mut(usize::from(node.0)) else {
-            return;
-        };
-        *located = address;
-        self.cluster.listed.set_addresses(&mut self.settings.peers);
-        let peers = self.settings.peers.iter();
-        self.network.set_members(&mut peers.map(|peer| (peer.node, peer.address)));
     }
 
     /// Moves all per-peer state. Peer `n` had index `from[n]`, and this node had index `own_before`.
     fn move_peers(&mut self, own_before: usize, from: &[Option<usize>]) {
         let peers = self.settings.peers.iter();
         self.network.set_members(&mut peers.map(|peer| (peer.node, peer.address)));
-        self.serving.locals.relist(from);
-        self.relist_receivers(own_before, from);
-        self.relist_leading(from);
+        self.serving.locals.askers.relist(from);
+        self.as_leader.relist(own_before, from, &self.settings);
+        if let Work::Leader(leading) = &mut self.work {
+            leading.relist(from, &self.settings);
+        }
         self.relist_paths();
     }
 
@@ -204,7 +294,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) {
         let place = self.settings.peers.len();
         let follows = matches!(self.work, Work::Follower(_)) && header.leadership() == self.fence;
-        let Some(node) = self.leader().filter(|_| follows && kind.is_of_leader()) else { return };
+        let leader = self.work.leader(self.settings.identity.node);
+        let Some(node) = leader.filter(|_| follows && kind.is_of_leader()) else {
+            return;
+        };
         if header.node() != Some(node)
             || self.settings.index_of(node).is_some()
             || place == PEERS_MAX
@@ -217,40 +310,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             *from = Some(place);
         }
         self.move_peers(self.settings.own_index(), &from[..=place]);
-    }
-
-    /// Whether [`Core::check_member_list`] has nothing to do.
-    #[inline(always)]
-    pub(crate) fn list_is_reported(&self) -> bool {
-        self.cluster.listed.reported && !self.log.has_new_list()
-    }
-
-    /// Updates the stream sender, whose receivers are the other peers in list order.
-    fn relist_receivers(&mut self, own_before: usize, from: &[Option<usize>]) {
-        let own = self.settings.own_index();
-        let others = from.iter().enumerate().filter(|(peer, _)| *peer != own);
-        let receivers =
-            others.map(|(_, from)| from.map(|peer| peer - usize::from(peer > own_before)));
-        self.as_leader.sender.relist(receivers);
-        for other in 0..self.settings.peers.len() - 1 {
-            self.as_leader.sender.set_paces(other, self.settings.other(other).voter);
-        }
-        self.as_leader.sender.set_pace(pace(&self.settings));
-    }
-
-    fn relist_leading(&mut self, from: &[Option<usize>]) {
-        let own = self.settings.identity.node;
-        let Work::Leader(leading) = &mut self.work else { return };
-        moved(&mut leading.others, from, Progress::default());
-        leading.voters = self.settings.voters();
-        for (other, peer) in leading.others.iter_mut().zip(&self.settings.peers) {
-            other.voter = peer.voter && peer.node != own;
-        }
-        moved(&mut leading.rejoins, from, None);
-        moved(&mut leading.wanted, from, false);
-        let transfer_target = leading.transfer_target.take();
-        leading.transfer_target =
-            transfer_target.and_then(|to| from.iter().position(|from| *from == Some(to)));
     }
 
     /// Appends a new member list for control. If that is not possible now, nothing changes, and the
@@ -270,29 +329,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.append_entry(now, Kind::Membership, &parts);
             self.check_member_list();
         }
-    }
-
-    /// Reports the progress of `node` to control, before a membership change. `to_vote` marks an
-    /// observer that is about to be promoted.
-    pub(crate) fn report_member_progress(&mut self, node: NodeId, to_vote: bool) {
-        let peer = self.settings.index_of(node);
-        let Work::Leader(leading) = &mut self.work else { return };
-        if !leading.opened || leading.over {
-            return; // control asks again
-        }
-        let progress = peer.map_or_else(Progress::default, |peer| leading.others[peer]);
-        if let Some(peer) = peer {
-            leading.wanted[peer] |= to_vote;
-        }
-        let heard = progress.verified > Position(0);
-        let known = MemberProgress {
-            node,
-            term_opened: leading.term_opened,
-            commit: self.commit,
-            provisional: progress.provisional || progress.stateless || !heard,
-            promised: progress.promised,
-        };
-        self.notify_control(CoreToControl::Weighed(known));
     }
 }
 

@@ -32,12 +32,12 @@ pub(super) struct ClusterConfig {
     controls: Values,
     /// The durability setting from `controls`, decoded.
     pub(super) durability: Durability,
-    listed: Listed,
-    placed: Placed,
+    pub(super) listed: Listed,
+    pub(super) placed: Placed,
     schema: SchemaProgress,
     pub(super) levels: Levels,
-    limits: RaisedLimits,
-    fix: FixSessions,
+    pub(super) limits: RaisedLimits,
+    pub(super) fix: FixSessions,
     pub(super) history: Box<HistoryReader>,
 }
 

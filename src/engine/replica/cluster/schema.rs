@@ -10,12 +10,13 @@ use std::borrow::Cow;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use zerocopy::IntoBytes;
 
-use crate::core::{Core, Now, Work};
+use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::types::Leadership;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_machine::session::State;
 use quorate_transport::stream::network::Network;
 
 /// How much of its schema this node has appended, and in which leadership.
@@ -27,33 +28,34 @@ pub(super) struct SchemaProgress {
     watcher: Option<(Sender<Cow<'static, [u8]>>, u64)>,
 }
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Returns a channel that gets the schema for readers: at once, and whenever the log changes it.
-    pub fn watch_schema(&mut self) -> Receiver<Cow<'static, [u8]>> {
-        let (sender, receiver) = bounded(4);
-        self.cluster.schema.watcher = Some((sender, u64::MAX));
-        self.announce_schema();
-        receiver
-    }
-
-    fn announce_schema(&mut self) {
-        let schema = self.state.schema();
-        if let Some((watcher, sent)) = &mut self.cluster.schema.watcher
+impl SchemaProgress {
+    /// Sends the watcher the recorded schema, if that has changed.
+    fn announce(&mut self, state: &State<impl Service>) {
+        let schema = state.schema();
+        if let Some((watcher, sent)) = &mut self.watcher
             && *sent != schema.revision()
             && watcher.try_send(schema.for_readers()).is_ok()
         {
             *sent = schema.revision();
         }
     }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Returns a channel that gets the schema for readers: at once, and whenever the log changes it.
+    pub fn watch_schema(&mut self) -> Receiver<Cow<'static, [u8]>> {
+        let (sender, receiver) = bounded(4);
+        self.cluster.schema.watcher = Some((sender, u64::MAX));
+        self.cluster.schema.announce(&self.state);
+        receiver
+    }
 
     /// Appends the parts that are due. Those that find no room follow at a later call.
     #[cold]
     pub(crate) fn record_schema(&mut self, now: Now) {
-        self.announce_schema();
+        self.cluster.schema.announce(&self.state);
         let Some(json) = self.state.schema_to_record() else { return };
-        let Work::Leader(leading) = &self.work else { return };
-        let ready = leading.opened && !leading.pauses() && leading.accepts(now.at);
-        if !ready {
+        if !self.work.may_append(now.at) {
             return;
         }
         if self.cluster.schema.leadership != self.fence {

@@ -14,11 +14,15 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use zerocopy::IntoBytes;
 
+use super::ClusterConfig;
 use crate::core::{Core, Now, Work};
+use crate::leader::Leading;
+use crate::notify::Notifier;
+use crate::settings::CoreSettings;
 use quorate_base::frame::Kind;
 use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::payload::GroupSetting;
-use quorate_base::link::{CoreToControl, Durability, InitialDurability};
+use quorate_base::link::{CoreToControl, Durability, InitialDurability, Shared};
 use quorate_base::types::Position;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -38,28 +42,103 @@ pub fn in_force<S: Service>(state: &State<S>, initial: InitialDurability) -> Val
     })
 }
 
+impl ClusterConfig {
+    /// The value that `control` will have once this leader's pending changes are applied.
+    fn pending_value(&self, control: GroupControl, work: &Work) -> u64 {
+        let in_force = self.controls[control.index()];
+        match work {
+            Work::Leader(leading) => leading.pending_settings[control.index()]
+                .map_or(in_force, |(_, pending_settings)| pending_settings),
+            _ => in_force,
+        }
+    }
+
+    /// An entry without effect: it repeats the newest durability setting.
+    pub(crate) fn pending_durability(&self, work: &Work) -> GroupSetting {
+        GroupControl::Durability.entry(self.pending_value(GroupControl::Durability, work))
+    }
+
+    /// The durability policy that the leader's commit rule uses now.
+    #[inline]
+    pub(crate) fn counted_durability(&self, work: &Work) -> Durability {
+        match work {
+            Work::Leader(leading)
+                if leading.pending_settings[GroupControl::Durability.index()].is_some() =>
+            {
+                leading.strictest
+            }
+            _ => self.durability,
+        }
+    }
+
+    /// Whether the applied entries have changed a setting since the last report to control.
+    pub(crate) fn controls_changed(
+        &self,
+        state: &State<impl Service>,
+        settings: &CoreSettings,
+    ) -> bool {
+        in_force(state, settings.durability) != self.controls
+    }
+
+    /// Puts the applied settings in force, and reports each change.
+    pub(crate) fn adopt_controls(
+        &mut self,
+        state: &State<impl Service>,
+        settings: &CoreSettings,
+        shared: &Shared,
+        notifier: &mut Notifier,
+    ) {
+        let values = in_force(state, settings.durability);
+        let before = core::mem::replace(&mut self.controls, values);
+        for control in GroupControl::ALL {
+            let before = before[control.index()];
+            if let Some(now) = state.control(control)
+                && now.value != before
+            {
+                if let (GroupControl::Durability, Some(durability)) =
+                    (control, Durability::of_value(now.value))
+                {
+                    self.durability = durability;
+                    self.share_durability(shared);
+                }
+                notifier.send(CoreToControl::Control { control, before, now });
+            }
+        }
+    }
+
+    pub(crate) fn share_durability(&self, shared: &Shared) {
+        shared.words().durability.store(self.durability.value(), Relaxed);
+    }
+}
+
+impl Leading {
+    /// Forgets the pending changes of settings that end at or below `applied`.
+    pub(crate) fn settings_applied(&mut self, applied: Position) {
+        for pending in &mut self.pending_settings {
+            pending.take_if(|(end, _)| *end <= applied);
+        }
+    }
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends a change of a setting. If that is not possible now, nothing changes, and the requester
     /// tries again.
     pub(crate) fn set_control(&mut self, control: GroupControl, value: u64, by: Who, now: Now) {
-        let ready = match &self.work {
-            // Append nothing during a leadership transfer: the target must have the whole log.
-            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
-            _ => false,
-        };
+        // Append nothing during a leadership transfer: the target must have the whole log.
+        let ready = self.work.may_append(now.at);
         let initial = self.settings.durability;
         if control == GroupControl::Durability
-            && self.pending_value(control) == value
+            && self.cluster.pending_value(control, &self.work) == value
             && value != initial.policy.value()
             && initial.changes_at_finalize(self.state.feature_level(), self.state.control(control))
         {
             // A repeat of the current value would not record that somebody has chosen it.
             self.set_control(control, initial.policy.value(), by, now);
         }
-        if !ready || self.pending_value(control) == value {
+        if !ready || self.cluster.pending_value(control, &self.work) == value {
             return;
         }
-        let before = self.counted_durability();
+        let before = self.cluster.counted_durability(&self.work);
         let entry = control.entry(value);
         if self.append_entry(now, Kind::GroupSetting, &[entry.as_bytes(), by.bytes()]) {
             let end = self.log.tail().position;
@@ -78,69 +157,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Control checks the operator's role against the applied policy. Only the core knows of a
     /// stricter one that is still pending.
     pub(crate) fn raise_durability(&mut self, to: Durability, by: Who, now: Now) {
-        if to.stricter(self.counted_durability()) == to {
+        if to.stricter(self.cluster.counted_durability(&self.work)) == to {
             self.set_control(GroupControl::Durability, to.value(), by, now);
         }
     }
 
-    /// The value that `control` will have once this leader's pending changes are applied.
-    fn pending_value(&self, control: GroupControl) -> u64 {
-        let in_force = self.cluster.controls[control.index()];
-        match &self.work {
-            Work::Leader(leading) => leading.pending_settings[control.index()]
-                .map_or(in_force, |(_, pending_settings)| pending_settings),
-            _ => in_force,
-        }
-    }
-
-    /// An entry without effect: it repeats the newest durability setting.
     pub(crate) fn pending_durability(&self) -> GroupSetting {
-        GroupControl::Durability.entry(self.pending_value(GroupControl::Durability))
+        self.cluster.pending_durability(&self.work)
     }
 
-    /// The durability policy that the leader's commit rule uses now.
     pub(crate) fn counted_durability(&self) -> Durability {
-        match &self.work {
-            Work::Leader(leading)
-                if leading.pending_settings[GroupControl::Durability.index()].is_some() =>
-            {
-                leading.strictest
-            }
-            _ => self.cluster.durability,
-        }
-    }
-
-    /// Whether the applied entries have changed a setting since the last report to control.
-    pub(crate) fn controls_changed(&self) -> bool {
-        in_force(&self.state, self.settings.durability) != self.cluster.controls
-    }
-
-    /// Puts the settings that were applied up to `applied` in force, and reports each change.
-    pub(crate) fn controls_applied(&mut self, applied: Position) {
-        if let Work::Leader(leading) = &mut self.work {
-            for pending_settings in &mut leading.pending_settings {
-                pending_settings.take_if(|(end, _)| *end <= applied);
-            }
-        }
-        let values = in_force(&self.state, self.settings.durability);
-        let before = core::mem::replace(&mut self.cluster.controls, values);
-        for control in GroupControl::ALL {
-            let before = before[control.index()];
-            if let Some(now) = self.state.control(control)
-                && now.value != before
-            {
-                if let (GroupControl::Durability, Some(durability)) =
-                    (control, Durability::of_value(now.value))
-                {
-                    self.cluster.durability = durability;
-                    self.share_durability();
-                }
-                self.notify_control(CoreToControl::Control { control, before, now });
-            }
-        }
-    }
-
-    pub(crate) fn share_durability(&self) {
-        self.shared.words().durability.store(self.cluster.durability.value(), Relaxed);
+        self.cluster.counted_durability(&self.work)
     }
 }

@@ -18,6 +18,8 @@ pub mod transfer_state;
 mod truncation;
 pub mod truncation_rule;
 
+use core::sync::atomic::Ordering::Release;
+
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
 
@@ -27,10 +29,10 @@ use self::truncation::Truncation;
 use self::truncation_rule::PossiblyCommitted;
 use super::core::{Core, Deadlines, Now, Start, Work};
 use super::counters::Counters;
+use super::notify::Notifier;
 use super::settings::CoreSettings;
-use quorate_base::frame::Predecessor;
-use quorate_base::link::{CoreEvent, CoreToControl, Stage, TransferNotice};
-use quorate_base::mutants::Mutant;
+use quorate_base::link::{CoreEvent, CoreToControl, Shared, Stage, TransferNotice};
+use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Commit, CutEpoch, Leadership, Nanos, NodeId, Position, Tail};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::{BadFrame, HotLog};
@@ -38,9 +40,9 @@ use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::{Role, Service};
 use quorate_transport::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_AEGIS, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST,
-    FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
-    STATUS_OFFERS_AEGIS, STATUS_OVERRUN, STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED,
-    StatusBody,
+    FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, MatchRequest, NakRange, STATUS_ENTERING,
+    STATUS_MTU_PROBED, STATUS_OFFERS_AEGIS, STATUS_OVERRUN, STATUS_PROVISIONAL, STATUS_STATELESS,
+    STATUS_SUBSCRIBED, StatusBody,
 };
 use quorate_transport::stream::network::{Destination, Network};
 use quorate_transport::stream::path_mtu::NAK_DATAGRAM_RANGES;
@@ -267,6 +269,221 @@ impl Following {
     pub(super) fn multicasts(&self) -> u32 {
         self.multicasts
     }
+
+    #[inline]
+    pub(super) fn leader(&self) -> NodeId {
+        self.leader
+    }
+
+    #[inline]
+    pub(super) fn deadlines(&self, receiver: &Receiver) -> Deadlines {
+        let sharp = match self.entering {
+            Entering::Matching { .. } => Some(self.asking.retry_at),
+            Entering::Streaming => receiver.deadline(),
+            Entering::Cutting | Entering::Stuck => None,
+        };
+        Deadlines { sharp, soft: Some(self.status_due) }
+    }
+
+    /// Restarts the divergence search with the current leader.
+    fn start_matching(
+        &mut self,
+        now: Nanos,
+        part: &mut FollowerPart,
+        log: &mut HotLog<impl SegmentMemory>,
+        mutants: Mutants,
+    ) {
+        part.match_requests += 1;
+        self.entering = Entering::begin(log, self.leadership, part.match_requests, mutants);
+        self.asking = Asking::at(now);
+        self.behind = None;
+    }
+
+    /// Starts to accept the leader's stream. The log must end at the match point.
+    fn enter_stream(
+        &mut self,
+        now: Nanos,
+        receiver: &mut Receiver,
+        log: &HotLog<impl SegmentMemory>,
+        mutants: Mutants,
+        notifier: &mut Notifier,
+    ) {
+        let tail = log.tail().position;
+        self.entering.stream(log, receiver, mutants);
+        self.status_due = now;
+        let leadership = self.leadership;
+        notifier.send(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
+    }
+
+    /// Leaves the stream for a catch-up, because the hot log no longer has what this node needs.
+    fn fall_behind(
+        &mut self,
+        now: Nanos,
+        lowest: Position,
+        log: &HotLog<impl SegmentMemory>,
+        notifier: &mut Notifier,
+    ) {
+        self.leave_stream(lowest, now);
+        let needed = log.tail().position;
+        notifier.event(CoreEvent::RangeGone { needed, lowest });
+    }
+
+    /// Asks control for the catch-up that this node needs, until one starts.
+    #[inline]
+    fn report_behind(
+        &mut self,
+        now: Nanos,
+        log: &HotLog<impl SegmentMemory>,
+        notifier: &mut Notifier,
+    ) {
+        if let Some(Behind { lowest, report_at, taking: None }) = &mut self.behind
+            && now >= *report_at
+        {
+            *report_at = now.plus(BEHIND_REPORT_INTERVAL_NS);
+            notifier.transfer(TransferNotice::Behind {
+                leadership: self.leadership,
+                leader: self.leader,
+                lowest: *lowest,
+                tail: log.tail().position,
+            });
+        }
+    }
+
+    pub(super) fn on_gone(
+        &mut self,
+        now: Nanos,
+        header: &DatagramHeader,
+        receiver: &Receiver,
+        log: &HotLog<impl SegmentMemory>,
+        notifier: &mut Notifier,
+    ) {
+        let needed = receiver.received().0;
+        if self.is_matched() && header.node() == Some(self.leader) && header.position() > needed {
+            self.fall_behind(now, header.position(), log, notifier);
+        }
+    }
+
+    #[inline]
+    pub(super) fn on_heartbeat(
+        &mut self,
+        now: Nanos,
+        header: &DatagramHeader,
+        receiver: &mut Receiver,
+        counters: &mut Counters,
+    ) {
+        if header.node() != Some(self.leader) {
+            counters.dropped_stale += 1;
+            return;
+        }
+        self.heard(now, header);
+        self.probed |= header.flags & FLAG_MTU_PROBE != 0;
+        self.status_due = now; // the echo tells the leader that this node hears it
+        if self.is_matched() {
+            if header.flags & FLAG_WHOLE != 0 {
+                self.whole_end = self.whole_end.max(header.position());
+            }
+            receiver.on_tail(now, header.position());
+        }
+    }
+
+    /// Requests a frame that failed verification again, up to `BAD_FRAMES_MAX` times in a row.
+    fn on_bad_frame(
+        &mut self,
+        now: Nanos,
+        bad: BadFrame,
+        receiver: &mut Receiver,
+        mutants: Mutants,
+        counters: &mut Counters,
+        notifier: &mut Notifier,
+    ) {
+        counters.bad_frames += 1;
+        self.bad_frames += 1;
+        let give_up = self.bad_frames > BAD_FRAMES_MAX
+            || mutants.has(Mutant::AbandonBadFrame)
+            || !receiver.reopen(now, bad.position, bad.reopened_to);
+        if give_up {
+            self.entering.give_up();
+        }
+        if give_up || counters.bad_frames == 1 {
+            notifier.event(CoreEvent::BadFrame { position: bad.position });
+        }
+    }
+
+    #[inline]
+    fn send_naks(
+        &self,
+        now: Nanos,
+        receiver: &mut Receiver,
+        log: &HotLog<impl SegmentMemory>,
+        settings: &CoreSettings,
+        network: &mut impl Network,
+        counters: &mut Counters,
+    ) {
+        if !self.is_matched() {
+            return;
+        }
+        // With multicast, the other followers hear the NAK too and wait for the same retransmission.
+        // It costs one datagram either way.
+        let to = if settings.multicast && self.leader_flags & FLAG_NAK_UNICAST == 0 {
+            Destination::Members
+        } else {
+            Destination::Node(self.leader)
+        };
+        while let Some(ReceiverOutput::Nak(ranges)) = receiver.poll(now) {
+            // This node would drop the repairs, and the leader would take that for a small MTU.
+            if ranges.iter().all(|range| range.from.get() >= log.end_of_room().0) {
+                continue;
+            }
+            let identity = &settings.identity;
+            let mut header = DatagramHeader::new(
+                DatagramKind::Nak,
+                settings.group,
+                Some(identity.node),
+                self.leadership,
+            );
+            header.incarnation = U32::new(identity.incarnation.0);
+            header.stamp = U64::new(now.0);
+            for ranges in ranges.chunks(NAK_DATAGRAM_RANGES) {
+                counters.naks_sent += 1;
+                network.send(to, &header, &[], ranges.as_bytes());
+            }
+        }
+    }
+
+    /// Handles another follower's NAK. Its retransmission will reach this node too.
+    pub(super) fn overhear_nak(&self, now: Nanos, ranges: &[NakRange], receiver: &mut Receiver) {
+        if self.is_matched() {
+            receiver.on_overheard_nak(now, ranges);
+        }
+    }
+
+    /// Publishes when the leader was last heard. Control checks this before it times the leader out.
+    #[inline]
+    fn publish_leader_contact(&self, shared: &Shared) {
+        let words = shared.words();
+        // In this order, because an old position beside a new time would make this node look current.
+        words.leader_commit.store(self.leader_commit.0, Release);
+        words.leader_heard.store(self.echo.1.0, Release);
+    }
+
+    /// Returns the open request of the divergence search if it must be sent now, and schedules its retry.
+    #[inline]
+    fn take_due_question(
+        &mut self,
+        now: Nanos,
+        log: &HotLog<impl SegmentMemory>,
+        heartbeat_ns: u64,
+    ) -> Option<MatchRequest> {
+        let Entering::Matching { request, limit } = self.entering else { return None };
+        let asking = &mut self.asking;
+        if now < asking.retry_at {
+            return None;
+        }
+        asking.once_at = (asking.retry_ns == MATCH_RETRY_NS).then_some(now);
+        asking.retry_at = now.plus(asking.retry_ns);
+        asking.retry_ns = (asking.retry_ns * 2).min(heartbeat_ns.max(MATCH_RETRY_NS));
+        Some(matching::question(log, request, limit))
+    }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -308,7 +525,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         });
         self.state.role_changed(Role::Follower);
         self.publish_role();
-        self.publish_leader_contact(now.at, Position(0));
+        if let Work::Follower(following) = &self.work {
+            following.publish_leader_contact(&self.shared);
+        }
         if self.planted(Mutant::ForgetAtEntering) {
             self.truncate_to_commit();
         }
@@ -323,56 +542,35 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Restarts the divergence search with the current leader.
-    fn start_matching(&mut self, now: Now) {
-        let Work::Follower(following) = &mut self.work else { return };
-        self.as_follower.match_requests += 1;
-        let (leadership, request) = (following.leadership, self.as_follower.match_requests);
-        following.entering =
-            Entering::begin(&mut self.log, leadership, request, self.settings.mutants);
-        following.asking = Asking::at(now.at);
-        following.behind = None;
-    }
-
     /// One duty cycle of a follower.
     pub(super) fn follow(&mut self, now: Now) -> usize {
-        self.ask_for_match(now);
-        self.report_behind(now);
-        if let Work::Follower(Following { echo: (_, heard), leader_commit, .. }) = self.work {
-            self.publish_leader_contact(heard, leader_commit);
+        if let Work::Follower(following) = &mut self.work
+            && let Some(question) =
+                following.take_due_question(now.at, &self.log, self.settings.heartbeat_ns)
+        {
+            let to = Destination::Node(following.leader);
+            let header = self.header(DatagramKind::MatchRequest, now);
+            self.send(to, &header, question.as_bytes());
+        }
+        if let Work::Follower(following) = &mut self.work {
+            following.report_behind(now.at, &self.log, &mut self.notifier);
+            following.publish_leader_contact(&self.shared);
         }
         let arrived = self.as_follower.receiver.received().0 > self.log.tail().position;
         let work = if arrived { self.verify(now) } else { 0 };
         self.advance_follower_commit();
-        self.send_naks(now);
+        if let Work::Follower(following) = &self.work {
+            following.send_naks(
+                now.at,
+                &mut self.as_follower.receiver,
+                &self.log,
+                &self.settings,
+                &mut self.network,
+                &mut self.counters,
+            );
+        }
         self.send_status(now);
         work
-    }
-
-    pub(super) fn follower_deadlines(&self) -> Deadlines {
-        let Work::Follower(following) = &self.work else { return Deadlines::default() };
-        let sharp = match following.entering {
-            Entering::Matching { .. } => Some(following.asking.retry_at),
-            Entering::Streaming => self.as_follower.receiver.deadline(),
-            Entering::Cutting | Entering::Stuck => None,
-        };
-        Deadlines { sharp, soft: Some(following.status_due) }
-    }
-
-    fn ask_for_match(&mut self, now: Now) {
-        let Work::Follower(following) = &mut self.work else { return };
-        let leader = following.leader;
-        let Entering::Matching { request, limit } = following.entering else { return };
-        let asking = &mut following.asking;
-        if now.at < asking.retry_at {
-            return;
-        }
-        asking.once_at = (asking.retry_ns == MATCH_RETRY_NS).then_some(now.at);
-        asking.retry_at = now.at.plus(asking.retry_ns);
-        asking.retry_ns = (asking.retry_ns * 2).min(self.settings.heartbeat_ns.max(MATCH_RETRY_NS));
-        let question = matching::question(&self.log, request, limit);
-        let header = self.header(DatagramKind::MatchRequest, now);
-        self.send(Destination::Node(leader), &header, question.as_bytes());
     }
 
     /// Acts on the leader's answer in the divergence search. A follower's truncation starts here.
@@ -399,12 +597,22 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             {
                 following.leave_stream(Position(0), now.at);
             }
-            Step::Stream => self.enter_stream(now),
-            Step::Gone(lowest) => self.fall_behind(lowest, now),
-            Step::Diverged { position, own, leaders } => {
-                self.event(CoreEvent::Diverged { position, own, leaders });
+            Step::Stream => {
+                following.enter_stream(
+                    now.at,
+                    &mut self.as_follower.receiver,
+                    &self.log,
+                    mutants,
+                    &mut self.notifier,
+                );
             }
-            Step::Keeps { at, bound } => self.refuse_truncation(at, bound),
+            Step::Gone(lowest) => {
+                following.fall_behind(now.at, lowest, &self.log, &mut self.notifier);
+            }
+            Step::Diverged { position, own, leaders } => {
+                self.notifier.event(CoreEvent::Diverged { position, own, leaders });
+            }
+            Step::Keeps { at, bound } => self.notifier.refuse_truncation(at, bound),
             Step::Nonsense => self.counters.dropped_garbage += 1,
         }
     }
@@ -415,18 +623,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         // A designated primary that continued alone has every committed entry, so `unsure_to` need
         // not be protected from it. The agreement says nothing about any other leader, such as one
         // from a forced recovery.
-        let agreed = primary.is_some_and(|primary| self.leader() == Some(primary.alone));
+        let leader = self.work.leader(self.settings.identity.node);
+        let agreed = primary.is_some_and(|primary| leader == Some(primary.alone));
         let sure = agreed && self.as_follower.covered == self.fence;
         PossiblyCommitted {
             commit: self.commit,
             unsure_to: if sure { Position(0) } else { self.as_follower.unsure_to },
         }
-    }
-
-    /// Reports that this node refuses to truncate for a newer generation. An operator has to decide.
-    fn refuse_truncation(&mut self, at: Predecessor, bound: Position) {
-        let (position, sequence) = (at.position, at.sequence);
-        self.event(CoreEvent::KeepsLog { position, sequence, bound });
     }
 
     /// Records that the designated primary has every committed entry.
@@ -436,69 +639,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn on_covered(&mut self, by: Leadership, now: Now) {
         let before = self.possibly_committed();
         self.as_follower.covered = by;
-        if let Work::Follower(Following { entering: Entering::Stuck, behind: None, .. }) = self.work
-            && self.possibly_committed().unsure_to < before.unsure_to
+        if self.possibly_committed().unsure_to < before.unsure_to
+            && let Work::Follower(
+                following @ Following { entering: Entering::Stuck, behind: None, .. },
+            ) = &mut self.work
         {
-            self.start_matching(now);
-        }
-    }
-
-    /// Starts to accept the leader's stream. The log must end at the match point.
-    fn enter_stream(&mut self, now: Now) {
-        let Work::Follower(following) = &mut self.work else { return };
-        let tail = self.log.tail().position;
-        following.entering.stream(&self.log, &mut self.as_follower.receiver, self.settings.mutants);
-        following.status_due = now.at;
-        let leadership = following.leadership;
-        self.notify_control(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
-    }
-
-    /// Leaves the stream for a catch-up, because the hot log no longer has what this node needs.
-    fn fall_behind(&mut self, lowest: Position, now: Now) {
-        let Work::Follower(following) = &mut self.work else { return };
-        following.leave_stream(lowest, now.at);
-        let needed = self.log.tail().position;
-        self.event(CoreEvent::RangeGone { needed, lowest });
-    }
-
-    fn report_behind(&mut self, now: Now) {
-        let tail = self.log.tail().position;
-        let Work::Follower(following) = &mut self.work else { return };
-        let (leadership, leader) = (following.leadership, following.leader);
-        if let Some(Behind { lowest, report_at, taking: None }) = &mut following.behind
-            && now.at >= *report_at
-        {
-            *report_at = now.at.plus(BEHIND_REPORT_INTERVAL_NS);
-            let lowest = *lowest;
-            self.notify_transfer(TransferNotice::Behind { leadership, leader, lowest, tail });
-        }
-    }
-
-    pub(super) fn on_gone(&mut self, header: &DatagramHeader, now: Now) {
-        let Work::Follower(following) = &self.work else { return };
-        let needed = self.as_follower.receiver.received().0;
-        if following.is_matched()
-            && header.node() == Some(following.leader)
-            && header.position() > needed
-        {
-            self.fall_behind(header.position(), now);
-        }
-    }
-
-    pub(super) fn on_heartbeat(&mut self, now: Now, header: &DatagramHeader) {
-        let Work::Follower(following) = &mut self.work else { return };
-        if header.node() != Some(following.leader) {
-            self.counters.dropped_stale += 1;
-            return;
-        }
-        following.heard(now.at, header);
-        following.probed |= header.flags & FLAG_MTU_PROBE != 0;
-        following.status_due = now.at; // the echo tells the leader that this node hears it
-        if following.is_matched() {
-            if header.flags & FLAG_WHOLE != 0 {
-                following.whole_end = following.whole_end.max(header.position());
-            }
-            self.as_follower.receiver.on_tail(now.at, header.position());
+            following.start_matching(
+                now.at,
+                &mut self.as_follower,
+                &mut self.log,
+                self.settings.mutants,
+            );
         }
     }
 
@@ -514,29 +665,22 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (all, bad) = (turn.frames, turn.bad);
         if all > 0 {
             following.bad_frames = 0;
-            self.frames_joined(before, now);
+            self.stages.frames_joined(before, &self.log, now.at, &self.shared);
             self.share_positions();
         }
-        if let Some(bad) = bad {
-            self.bad_frame(now, bad);
+        if let Some(bad) = bad
+            && let Work::Follower(following) = &mut self.work
+        {
+            following.on_bad_frame(
+                now.at,
+                bad,
+                &mut self.as_follower.receiver,
+                self.settings.mutants,
+                &mut self.counters,
+                &mut self.notifier,
+            );
         }
         all
-    }
-
-    /// Requests a frame that failed verification again, up to `BAD_FRAMES_MAX` times in a row.
-    fn bad_frame(&mut self, now: Now, bad: BadFrame) {
-        self.counters.bad_frames += 1;
-        let Work::Follower(following) = &mut self.work else { return };
-        following.bad_frames += 1;
-        let give_up = following.bad_frames > BAD_FRAMES_MAX
-            || self.settings.mutants.has(Mutant::AbandonBadFrame)
-            || !self.as_follower.receiver.reopen(now.at, bad.position, bad.reopened_to);
-        if give_up {
-            following.entering.give_up();
-        }
-        if give_up || self.counters.bad_frames == 1 {
-            self.event(CoreEvent::BadFrame { position: bad.position });
-        }
     }
 
     /// Takes the commit position of a stalled leader, as from a heartbeat. It is no sign of life.
@@ -556,47 +700,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let known = following.entering.commits(leader_commit, end, self.settings.mutants);
         if known > self.commit.0 {
             self.set_commit(Commit(known));
-        }
-    }
-
-    fn send_naks(&mut self, now: Now) {
-        let Work::Follower(following) = &self.work else { return };
-        if !following.is_matched() {
-            return;
-        }
-        // With multicast, the other followers hear the NAK too and wait for the same retransmission.
-        // It costs one datagram either way.
-        let to = if self.settings.multicast && following.leader_flags & FLAG_NAK_UNICAST == 0 {
-            Destination::Members
-        } else {
-            Destination::Node(following.leader)
-        };
-        while let Some(ReceiverOutput::Nak(ranges)) = self.as_follower.receiver.poll(now.at) {
-            // This node would drop the repairs, and the leader would take that for a small MTU.
-            if ranges.iter().all(|range| range.from.get() >= self.log.end_of_room().0) {
-                continue;
-            }
-            let identity = &self.settings.identity;
-            let mut header = DatagramHeader::new(
-                DatagramKind::Nak,
-                self.settings.group,
-                Some(identity.node),
-                self.fence,
-            );
-            header.incarnation = U32::new(identity.incarnation.0);
-            header.stamp = U64::new(now.at.0);
-            for ranges in ranges.chunks(NAK_DATAGRAM_RANGES) {
-                self.counters.naks_sent += 1;
-                self.network.send(to, &header, &[], ranges.as_bytes());
-            }
-        }
-    }
-
-    /// Handles another follower's NAK. Its retransmission will reach this node too.
-    pub(super) fn overhear_nak(&mut self, now: Now, ranges: &[NakRange]) {
-        let Work::Follower(following) = &self.work else { return };
-        if following.is_matched() {
-            self.as_follower.receiver.on_overheard_nak(now.at, ranges);
         }
     }
 
@@ -671,26 +774,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         header.position = U64::new(self.applied.0.0);
         header.flags = mac_flag;
         self.send(Destination::Node(leader), &header, status.as_bytes());
-        self.reached(Stage::Acknowledged, promised);
-    }
-
-    /// Publishes when the leader was last heard. Control checks this before it times the leader out.
-    fn publish_leader_contact(&self, at: Nanos, commit: Position) {
-        use core::sync::atomic::Ordering::Release;
-        let words = self.shared.words();
-        // In this order, because an old position beside a new time would make this node look current.
-        words.leader_commit.store(commit.0, Release);
-        words.leader_heard.store(at.0, Release);
-    }
-
-    /// The current leader, as far as this node knows.
-    pub(super) fn leader(&self) -> Option<NodeId> {
-        match &self.work {
-            Work::Leader(leading) if leading.over => None,
-            Work::Leader(_) => Some(self.settings.identity.node),
-            Work::Follower(following) => Some(following.leader),
-            Work::Idle | Work::LogSync(_) | Work::Halted => None,
-        }
+        self.stages.reached(Stage::Acknowledged, promised, &self.shared);
     }
 
     /// Checks a follower at the end of a duty cycle that began with the commit position `before`.

@@ -17,11 +17,15 @@
 
 use core::sync::atomic::Ordering::Release;
 
+use crossbeam_channel::Sender;
+
+use super::FollowerPart;
 use crate::core::{Core, Now, Work};
+use crate::notify::Notifier;
 use quorate_base::frame::Predecessor;
-use quorate_base::link::{CoreEvent, CoreToSync};
+use quorate_base::link::{CoreEvent, CoreToSync, Shared};
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{CutEpoch, Durable, Position};
+use quorate_base::types::{Applied, CutEpoch, Durable, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_transport::stream::network::Network;
@@ -48,6 +52,39 @@ impl Truncation {
     }
 }
 
+impl FollowerPart {
+    /// Sends the truncation request to the sync thread. Called every duty cycle until the channel
+    /// has room for it.
+    #[inline]
+    pub(crate) fn continue_truncation(
+        &mut self,
+        applied: Applied,
+        to_sync: &Sender<CoreToSync>,
+        shared: &Shared,
+        notifier: &mut Notifier,
+    ) {
+        let Some(truncation) = &mut self.truncation else { return };
+        if truncation.asked {
+            return;
+        }
+        if to_sync.is_full() {
+            return;
+        }
+        assert!(applied.0 <= truncation.at.position, "what was applied is never cut here");
+        truncation.asked = true;
+        self.cut_epoch = CutEpoch(self.cut_epoch.0 + 1);
+        // Store the epoch before the lowered tail. The sync thread uses `verified` only while the
+        // shared epoch equals its own.
+        let words = shared.words();
+        words.cut_epoch.store(u64::from(self.cut_epoch.0), Release);
+        words.verified.store(truncation.at.position.0, Release);
+        let request =
+            CoreToSync::Cut { at: truncation.at, end: truncation.end, epoch: self.cut_epoch };
+        assert!(to_sync.try_send(request).is_ok(), "only the core sends, and there was room");
+        notifier.wake_sync = true;
+    }
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Reports a truncation at `at` and starts it. The caller has applied the
     /// truncation rule.
@@ -62,7 +99,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let promised_bytes =
             self.acked_position(self.cluster.durability.follower).0.saturating_sub(at.position.0);
         if !self.planted(Mutant::CutUntold) {
-            self.event(CoreEvent::Cut {
+            self.notifier.event(CoreEvent::Cut {
                 from: from.position,
                 to: end.position,
                 entries: end.sequence.0 - from.sequence.0,
@@ -70,37 +107,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             });
         }
         self.as_follower.truncation = Some(Truncation::new(at, end.position));
-        self.continue_truncation();
-    }
-
-    /// Sends the truncation request to the sync thread. Called every duty cycle until the channel
-    /// has room for it.
-    pub(crate) fn continue_truncation(&mut self) {
-        let Some(truncation) = &mut self.as_follower.truncation else { return };
-        if truncation.asked {
-            return;
-        }
-        if self.link.to_sync.is_full() {
-            return;
-        }
-        assert!(self.applied.0 <= truncation.at.position, "what was applied is never cut here");
-        truncation.asked = true;
-        self.as_follower.cut_epoch = CutEpoch(self.as_follower.cut_epoch.0 + 1);
-        // Store the epoch before the lowered tail. The sync thread uses `verified` only while the
-        // shared epoch equals its own.
-        let words = self.shared.words();
-        words.cut_epoch.store(u64::from(self.as_follower.cut_epoch.0), Release);
-        words.verified.store(truncation.at.position.0, Release);
-        let request = CoreToSync::Cut {
-            at: truncation.at,
-            end: truncation.end,
-            epoch: self.as_follower.cut_epoch,
-        };
-        assert!(
-            self.link.to_sync.try_send(request).is_ok(),
-            "only the core sends, and there was room"
+        self.as_follower.continue_truncation(
+            self.applied,
+            &self.link.to_sync,
+            &self.shared,
+            &mut self.notifier,
         );
-        self.notifier.wake_sync = true;
     }
 
     /// Truncates the hot log, now that the sync thread has saved the suffix and truncated the files.
@@ -120,13 +132,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.share_positions();
         // The suffix may have held the newest member list.
         self.find_list();
-        match self.work {
-            Work::Follower(ref following) if following.is_behind() => {
-                self.resume_transfer_after_truncation();
-            }
-            Work::Follower(_) => self.enter_stream(now),
-            Work::LogSync(_) => self.resume_transfer_after_truncation(),
-            Work::Leader(_) | Work::Idle | Work::Halted => {}
+        if let Work::Follower(following) = &mut self.work
+            && !following.is_behind()
+        {
+            following.enter_stream(
+                now.at,
+                &mut self.as_follower.receiver,
+                &self.log,
+                self.settings.mutants,
+                &mut self.notifier,
+            );
+        } else if let Some(taking) = self.work.taking() {
+            taking.resume_after_truncation(&self.log, &mut self.notifier);
         }
     }
 }

@@ -191,7 +191,8 @@ fn key_census_counts_the_sessions_of_a_lost_gateway_as_unconnected() {
         names: None,
     });
     let unconnected = |core: &mut Core<_, _, _>| loop {
-        core.take_key_census();
+        let census = core.serving.identities.census().unwrap();
+        census.step(&core.work, &core.clients, core.state.sessions());
         if let Ok(census) = censuses.try_recv() {
             break census.unconnected;
         }

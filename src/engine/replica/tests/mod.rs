@@ -263,12 +263,12 @@ fn lost_quorum_and_disk_failure_reach_a_control_thread_that_is_behind() {
     use quorate_base::link::{CoreEvent, CoreToControl};
     let mut world = World::new(1, Faults::default(), 1);
     let node = &mut world.nodes[0];
-    while node.core.counters.facts_lost == 0 {
-        node.core.event(CoreEvent::SegmentsBack);
+    while node.core.notifier.dropped() == 0 {
+        node.core.notifier.event(CoreEvent::SegmentsBack);
     }
     let essential = [CoreEvent::Quorum { present: false }, CoreEvent::DiskFailed];
     for event in essential {
-        node.core.event(event);
+        node.core.notifier.event(event);
     }
     let received: Vec<_> = node.control.from_core.try_iter().collect();
     assert!(received.ends_with(&essential.map(CoreToControl::Event)));

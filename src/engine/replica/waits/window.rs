@@ -146,7 +146,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             tail: self.log.tail().position,
             tail_sequence: self.log.tail().sequence.0,
             durable: self.durable.0,
-            stored: self.acked_position(self.counted_durability().leader).max(self.commit.0),
+            stored: self
+                .acked_position(self.cluster.counted_durability(&self.work).leader)
+                .max(self.commit.0),
             commit: self.commit.0,
             applied_sequence: self.state.sequence().0,
             is_output_full: self.applier.output.was_full(),
