@@ -785,7 +785,7 @@ pub const KEYS: &[Key] = &[
         "disk.stall_ms",
         number(50, 600_000, "ms"),
         Default::Number(1000),
-        "Consider the disk stalled when pending writes make no progress for this long. A stalled leader steps down if another node can lead.",
+        "Consider the disk stalled when pending writes make no progress for this long, or when a leader has not synced what the other disks committed this long ago. A stalled leader steps down if another node can lead.",
     ),
     key(
         "disk.allow_tmpfs",

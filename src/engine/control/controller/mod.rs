@@ -77,7 +77,8 @@ use quorate_base::frame::levels::Capability;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::link::{
-    ControlToCore, CoreToControl, InitialDurability, ListInForce, ListRequest, Shared, SharedWords,
+    ControlToCore, CoreToControl, DurabilityLevel, InitialDurability, ListInForce, ListRequest,
+    Shared, SharedWords,
 };
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Timestamp};
@@ -356,7 +357,11 @@ impl Controller {
 
     fn sample(&mut self, now: Nanos, status: CoreStatus) {
         self.update_history().await_verdicts();
-        self.disk.look(now, DiskSample::of(self.shared.words()));
+        let mut disk = DiskSample::of(self.shared.words());
+        if self.election.leads() && self.election.durability().leader == DurabilityLevel::Disk {
+            disk.committed = self.commit().0;
+        }
+        self.disk.look(now, disk);
         self.election.set_disk(now, self.disk.state());
         while let Some(event) = self.disk.poll() {
             self.outputs.report(Report::Event(event));

@@ -256,7 +256,7 @@ catalogue! {
         "Free space. No restart is needed.",
     1162 DISK_SPACE_RECOVERED Info "The disk has enough free space again." "",
     1163 DISK_STALLED Warning
-        "No pending write became durable for `disk.stall_ms`. The first stall in 10 minutes is reported only if it lasts 2 s longer, or ends this node's leadership."
+        "A write has waited for `disk.stall_ms`. The first stall in 10 minutes is reported only if it lasts 2 s longer, or ends this node's leadership."
         "Check the disk.",
     1164 DISK_RESUMED Info "The stalled disk completes writes again." "",
     1165 LEADER_DISK_STALLED Warning

@@ -161,7 +161,7 @@ describe! { Event:
     Self::DiskRoom { free_bytes } => DISK_SPACE_RECOVERED { free_bytes: free_bytes }
         "the disk has enough space again ({})", free(*free_bytes);
     Self::DiskStalled { passed_ms } => DISK_STALLED { stalled_ms: passed_ms }
-        "the disk is stalled: no write became durable for {passed_ms} ms";
+        "the disk is stalled: a write has waited for {passed_ms} ms";
     Self::DiskMoves { passed_ms } => DISK_RESUMED { stalled_ms: passed_ms }
         "the disk resumed after a stall of {passed_ms} ms";
 }

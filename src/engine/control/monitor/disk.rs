@@ -57,6 +57,8 @@ pub struct DiskSample {
     pub durable: Position,
     /// Completed syncs. A sync shows progress even if `durable` does not advance.
     pub syncs: u64,
+    /// The commit position, on a leader that must keep up with its followers' disks. Otherwise zero.
+    pub committed: Position,
 }
 
 impl DiskSample {
@@ -69,7 +71,7 @@ impl DiskSample {
         let durable = Position(words.durable.load(Acquire));
         let free_bytes = words.free_bytes.load(Relaxed).checked_sub(1);
         let blocked = words.segments_blocked.load(Relaxed) != 0;
-        Self { free_bytes, blocked, verified, durable, syncs }
+        Self { free_bytes, blocked, verified, durable, syncs, committed: Position(0) }
     }
 }
 
@@ -82,6 +84,9 @@ pub struct DiskWatch {
     /// Since when pending writes have made no progress. `seen` is the previous `durable` and `syncs`.
     waits_since: Option<Nanos>,
     seen: (Position, u64),
+    /// A position that the disk has yet to reach, and since when it was committed. A disk with too
+    /// little bandwidth completes every sync in time, but falls ever further behind.
+    backlog: Option<(Position, Nanos)>,
     stalled_since: Option<Nanos>,
     events: VecDeque<Event>,
 }
@@ -95,6 +100,7 @@ impl DiskWatch {
             room: DiskState::Good,
             waits_since: None,
             seen: (Position(0), 0),
+            backlog: None,
             stalled_since: None,
             events: VecDeque::new(),
         }
@@ -143,19 +149,26 @@ impl DiskWatch {
         let seen = (facts.durable, facts.syncs);
         let moved = core::mem::replace(&mut self.seen, seen) != seen;
         let waits = facts.durable < facts.verified;
-        if !waits || moved {
-            self.waits_since = waits.then_some(now);
-            if let Some(since) = self.stalled_since.take() {
-                let passed_ms = now.since(since) / Nanos::MILLISECOND;
-                self.events.push_back(Event::DiskMoves { passed_ms });
-            }
-            return;
+        self.waits_since = waits.then(|| self.waits_since.filter(|_| !moved).unwrap_or(now));
+        self.backlog.take_if(|(end, _)| !waits || facts.durable >= *end);
+        if self.backlog.is_none() && facts.durable < facts.committed {
+            self.backlog = Some((facts.committed, now));
         }
-        let since = *self.waits_since.get_or_insert(now);
-        if self.stalled_since.is_none() && now.since(since) >= self.settings.stall_ns {
-            self.stalled_since = Some(since);
-            let passed_ms = now.since(since) / Nanos::MILLISECOND;
-            self.events.push_back(Event::DiskStalled { passed_ms });
+        let starts = self.waits_since.into_iter().chain(self.backlog.map(|(_, since)| since));
+        let overdue_since = starts.min().filter(|at| now.since(*at) >= self.settings.stall_ns);
+        let passed_ms = |since| now.since(since) / Nanos::MILLISECOND;
+        match (self.stalled_since, overdue_since) {
+            (None, Some(since)) => {
+                self.stalled_since = Some(since);
+                // Otherwise the next sync would end the stall, before the leader has stepped down.
+                self.backlog = self.backlog.map(|(_, since)| (facts.verified, since));
+                self.events.push_back(Event::DiskStalled { passed_ms: passed_ms(since) });
+            }
+            (Some(since), None) => {
+                self.stalled_since = None;
+                self.events.push_back(Event::DiskMoves { passed_ms: passed_ms(since) });
+            }
+            (None, None) | (Some(_), Some(_)) => {}
         }
     }
 }
@@ -223,5 +236,35 @@ mod tests {
             watch.look(Nanos(ms * MS), facts);
             assert_eq!((watch.state(), &codes(&mut watch)[..]), (state, told), "at {ms} ms");
         }
+    }
+
+    /// Each millisecond commits one byte, and every 200 ms a sync writes up to `bytes_per_sync`. The
+    /// node leads until its disk is stalled. Returns the times at which the state changes.
+    fn changes_of_a_leader(bytes_per_sync: u64) -> Vec<u64> {
+        let mut watch = DiskWatch::new(SETTINGS);
+        let mut facts = DiskSample::default();
+        let mut changes = Vec::new();
+        for ms in 1..10_000 {
+            facts.verified = Position(ms);
+            facts.committed = Position(if changes.is_empty() { ms } else { 0 });
+            if ms % 200 == 0 {
+                facts.syncs += 1;
+                facts.durable = facts.durable.plus(bytes_per_sync).min(Position(ms - 1));
+            }
+            watch.look(Nanos(ms * MS), facts);
+            changes.extend(watch.poll().map(|_| ms));
+        }
+        changes
+    }
+
+    #[test]
+    fn leader_that_falls_behind_the_commits_is_stalled_until_it_has_synced_that_backlog() {
+        // Position 800 is committed at 800 ms, and synced at 1,600. Position 1,300 is synced at 2,600.
+        assert_eq!(changes_of_a_leader(100), [1300, 2600]);
+    }
+
+    #[test]
+    fn leader_with_long_syncs_that_keep_up_is_not_stalled() {
+        assert_eq!(changes_of_a_leader(200), [0; 0]);
     }
 }
