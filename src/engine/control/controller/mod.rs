@@ -20,12 +20,13 @@
 //!
 //! # Invariants
 //!
-//! * The election sees only control messages that `peers.rs` has admitted. It also learns of a
+//! * The election sees only control messages that `admission.rs` has admitted. It also learns of a
 //!   leader from the log stream, but follows it only if that peer's control messages are admitted.
 //! * Nothing follows from a [`Record`] before [`Input::Stored`] confirms it (Raft §5.1: hard state
 //!   is durable before the node responds).
 //! * The core learns the feature level for a new log before the request to lead.
 
+mod admission;
 mod peers;
 mod requests;
 mod sites;
@@ -34,7 +35,7 @@ mod tie_breakers;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
-pub use self::peers::Admission;
+pub use self::admission::Admission;
 pub use self::requests::{ClusterStopRefusal, Resolved};
 pub use crate::history::arbiter::{Resistance, Surplus};
 pub use crate::history::next_step::{Advice, Incomplete};

@@ -1,27 +1,17 @@
-//! Admission: which datagrams reach the state machines, and where replies go.
-//!
-//! An election message counts only if it passes all of these checks, in this order:
-//!
-//! 1. Its sender has this node's `[group]` settings, and sends from its listed address. An
-//!    unlisted node may only poll, request a vote, announce that it leads, or speak for another history.
-//! 2. The sender's release supports the feature level that the log uses.
-//! 3. The sender reports no more skipped entries than this node knows.
-//! 4. For votes and vote requests, the sender has found that this node's volume was not set back.
-//!
-//! A message that passes the first check can already show that this node must leave its history.
+//! The peers: their addresses, which state machine gets each datagram, and what this node sends them.
+//! `admission.rs` checks the election's messages.
 
 use core::net::{IpAddr, SocketAddr};
-use core::sync::atomic::Ordering::Relaxed;
 
 use super::Controller;
+use super::admission::{Admission, other_generation};
 use crate::cluster::skips::Reached;
 use crate::datagram::{Datagram, Release, Sender};
-use crate::election::{CoreStatus, Founding, Input};
-use crate::forced_recovery::online::{Notice, Order, Reaction};
-use crate::forced_recovery::overwrite::Situation;
+use crate::election::Founding;
+use crate::forced_recovery::online::Notice;
 use crate::forced_recovery::precedence::Activity;
 use crate::message::{Envelope, Message};
-use crate::output::{Output, Record, Report};
+use crate::output::Output;
 use core::sync::atomic::Ordering::Acquire;
 use quorate_base::frame::members::MemberList;
 use quorate_base::generations::Superseded;
@@ -32,17 +22,6 @@ use quorate_base::types::{Generation, Nanos, NodeId, Sequence};
 const NOTICE_NS: u64 = 100 * Nanos::MILLISECOND;
 /// Time between two notices from the leader of a forced generation to the removed members, ns.
 const REMINDER_NS: u64 = 250 * Nanos::MILLISECOND;
-
-/// What became of a datagram.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Admission {
-    /// The election has received it.
-    Admitted,
-    /// It was valid, but is not for the election, or not yet.
-    Consumed,
-    /// Its sender is not accepted as a member.
-    Rejected,
-}
 
 /// The control addresses of the peers.
 #[derive(Debug)]
@@ -77,7 +56,7 @@ impl Addresses {
         self.members = *members;
     }
 
-    fn listed(&self, node: NodeId) -> Option<SocketAddr> {
+    pub(super) fn listed(&self, node: NodeId) -> Option<SocketAddr> {
         let member = self.members.members().find(|member| member.node() == node);
         member.map(|member| member.control.into())
     }
@@ -90,13 +69,18 @@ impl Addresses {
 
     /// Whether a message comes from its sender's listed address. An unlisted candidate or leader is
     /// accepted too, because it may have a newer list (Raft thesis §4.1).
-    fn accepts(&mut self, envelope: &Envelope, from: SocketAddr) -> bool {
+    pub(super) fn accepts(&mut self, envelope: &Envelope, from: SocketAddr) -> bool {
         let listed = self.listed(envelope.from);
         if listed.is_none() && envelope.message.is_of_candidate() {
             self.unlisted = Some((envelope.from, from));
             return true;
         }
         listed == Some(from)
+    }
+
+    /// Records a peer's notice that this node was removed. Returns whether it is the first.
+    pub(super) const fn note_removal(&mut self) -> bool {
+        !core::mem::replace(&mut self.removed, true)
     }
 }
 
@@ -110,7 +94,11 @@ impl Controller {
         }
         match *datagram {
             Datagram::Election(envelope, sender) => {
-                return self.admit(now, from, envelope, &sender);
+                let heard = self.hear(now, from, envelope, &sender);
+                return match self.check(heard) {
+                    Ok(checked) => self.deliver(&checked),
+                    Err(outcome) => outcome,
+                };
             }
             Datagram::Skip(node, message) => {
                 let applied = Sequence(self.shared.words().applied_sequence.load(Acquire));
@@ -188,96 +176,9 @@ impl Controller {
         self.addresses.removed || members.all(|member| member.node() != self.own)
     }
 
-    fn admit(
-        &mut self,
-        now: Nanos,
-        from: SocketAddr,
-        envelope: Envelope,
-        sender: &Sender,
-    ) -> Admission {
-        let node = envelope.from;
-        // Anyone can claim a node id, so only a datagram from its address says anything about the node.
-        let is_genuine = self.addresses.accepts(&envelope, from)
-            || (self.addresses.listed(node).is_none()
-                && sender.history.is_some()
-                && self.other_generation(&envelope).is_some());
-        if is_genuine {
-            // A late confirmation of an earlier term does not say which process follows now.
-            // After a failed transfer, a leader has promised a later term than the one that it leads.
-            let is_late = matches!(envelope.message, Message::Following { .. })
-                && Some(envelope.leadership) != self.election.role();
-            if !is_late {
-                self.levels.record_instance(now, node, &envelope.message);
-            }
-            self.limits.record_instance(node, &envelope.message);
-        }
-        // Before the other checks, because two histories may differ in their settings and releases too.
-        let is_compatible = self.validator.constants().difference(&sender.constants).is_none();
-        self.update_history().on_message(from, &envelope, sender, is_genuine, is_compatible);
-        // A survivor of another history must not finalize a cluster that was restored from a backup.
-        let is_own_generation =
-            envelope.leadership.generation == self.election.promised().generation;
-        if let Some(release) = sender.release.filter(|_| is_genuine) {
-            self.levels.record(
-                node,
-                release.feature_level,
-                release.finalizing && is_own_generation,
-            );
-            self.version_reports.hear(node, release.service_versions);
-        }
-        if let Err(refused) = self.validator.admit(&envelope, &sender.constants, is_genuine) {
-            self.answer_outsider(now, &envelope, from, self.history().has_removed(node));
-            if is_genuine {
-                self.election.handle(now, Input::Refused(node));
-            }
-            if let Some(event) = refused.event {
-                self.outputs.report(Report::Event(event));
-            }
-            return Admission::Rejected;
-        }
-        self.update_history().yield_to_peer(&envelope, sender);
-        self.answer_outsider(now, &envelope, from, false);
-        if self.update_history().protects_restore(&envelope, sender) {
-            return Admission::Consumed;
-        }
-        if !self.levels.admit(node, &mut self.outputs) {
-            self.election.handle(now, Input::Refused(node));
-            return Admission::Rejected;
-        }
-        if sender.skipped > 0 {
-            // A cluster exists, then, and a node without state must not create a second one. That
-            // holds whether the skipped entries arrive before this message or after it.
-            self.election.raise_founding(Founding::Forbidden);
-        }
-        let is_unlisted = self.addresses.listed(node).is_none();
-        if !self.skips.admit(now, node, sender.skipped)
-            || !(is_unlisted || self.rollbacks.admits(node, &envelope.message))
-        {
-            return Admission::Consumed;
-        }
-        if let Some(release) = sender.release.filter(|_| is_own_generation) {
-            self.levels.follow_finalizing(release);
-        }
-        self.recovery.receive(&envelope);
-        if let Message::Announce(announce) = envelope.message {
-            self.catch_up.note_synced(node, announce.holds);
-        }
-        if let Some(notice) = sender.notice {
-            self.on_notice(now, &envelope, notice);
-        }
-        self.on_removal_notice(&envelope);
-        self.election.handle(now, Input::Message(envelope));
-        Admission::Admitted
-    }
-
-    fn other_generation(&self, envelope: &Envelope) -> Option<Generation> {
-        let own = self.election.promised().generation;
-        Some(envelope.leadership.generation).filter(|theirs| *theirs != own && theirs.counter > 0)
-    }
-
     /// Shows this history's record to a node of another one, wherever that sends from. A node that
     /// `is_removed` always gets an answer, because it may never have received the list that removes it.
-    fn answer_outsider(
+    pub(super) fn answer_outsider(
         &mut self,
         now: Nanos,
         envelope: &Envelope,
@@ -285,8 +186,8 @@ impl Controller {
         is_removed: bool,
     ) {
         let node = envelope.from;
-        let theirs =
-            self.other_generation(envelope).filter(|_| self.history().speaks_for().is_some());
+        let theirs = other_generation(envelope, self.election.promised().generation)
+            .filter(|_| self.history().speaks_for().is_some());
         let Some(due) = self.addresses.notice_at.get_mut(usize::from(node.0)) else { return };
         if now < *due || (theirs.is_none() && !is_removed) {
             return;
@@ -332,58 +233,6 @@ impl Controller {
         let message = Message::Gone { list };
         let envelope = Envelope { from: self.own, leadership: self.election.promised(), message };
         self.outputs.push(Output::Send(at, self.datagram(node, envelope, theirs)));
-    }
-
-    /// Believes a notice from this node's generation that refers to a newer list than its own.
-    fn on_removal_notice(&mut self, envelope: &Envelope) {
-        let Message::Gone { list } = envelope.message else { return };
-        let promised = self.election.promised();
-        // A later term may have dropped an uncommitted list, whose sequence then says nothing. An
-        // observer's list may be the one that adds it again, which the sender has yet to receive.
-        let may_be_dropped = envelope.leadership.term > promised.term
-            && !self.members.is_committed(self.commit())
-            && self.members.list().votes(self.own);
-        let applied = Sequence(self.shared.words().applied_sequence.load(Relaxed));
-        let known = if may_be_dropped { applied } else { self.members.sequence() };
-        if envelope.leadership.generation == promised.generation
-            && list > known
-            && !core::mem::replace(&mut self.addresses.removed, true)
-        {
-            self.outputs.report(Report::Removed { by: envelope.from });
-        }
-    }
-
-    fn on_notice(&mut self, now: Nanos, envelope: &Envelope, notice: Notice) {
-        if notice.founds {
-            self.election.raise_founding(Founding::AskedByPeer);
-        }
-        if self.overwrite.record_eligibility(envelope.from, notice) {
-            self.update_electorate(now);
-        }
-        let leader = envelope.from;
-        let generation = envelope.leadership.generation;
-        let leads = matches!(envelope.message, Message::Lead { .. });
-        let history = self.history();
-        let situation = Situation {
-            calls: history.is_opposed_by(leader, leads),
-            may_discard: history.may_discard_for(leader, generation),
-            now,
-            list: self.members.list(),
-            election: &self.election,
-            view: &self.view,
-            log: CoreStatus::of(self.shared.words()).recency.last.generation,
-            has_order: self.order.is_some(),
-        };
-        match self.overwrite.react(envelope, notice, &situation) {
-            None => {}
-            Some(Reaction::Discard(conflict)) => {
-                self.restart_for(Order::Discard { leader, conflict, by: None });
-            }
-            // The use is durable before the log changes, so that no crash can repeat the overwrite.
-            Some(Reaction::Overwrite) => {
-                self.outputs.push(Output::Store(Record::OverwriteUsed { leader, generation }));
-            }
-        }
     }
 
     pub(super) fn send(&mut self, to: NodeId, datagram: &Datagram) {
