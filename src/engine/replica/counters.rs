@@ -84,6 +84,14 @@ impl Counters {
             _ => {}
         }
     }
+
+    /// Whether a lack of room in the log is because segment allocation fails, and not because the
+    /// next segment is still being prepared. Counts the refusal if so.
+    pub(super) fn lacks_space(&mut self, no_room: bool, shared: &Shared) -> bool {
+        let blocked = shared.words().segments_blocked.load(Relaxed) != 0;
+        self.no_space_refusals += u64::from(no_room && blocked);
+        no_room && blocked
+    }
 }
 
 /// Publishes now what the core otherwise publishes on a timer. Call it between two duty cycles.
@@ -121,6 +129,27 @@ fn list_followers(shared: &Shared, settings: &CoreSettings, leads: bool) {
         let listed = leads && peer.node != own;
         row.node.store(if listed { u64::from(peer.node.0) + 1 } else { 0 }, Release);
     }
+}
+
+/// Publishes the progress from a follower's status.
+#[inline]
+pub(super) fn share_follower(
+    shared: &Shared,
+    now: Now,
+    peer: usize,
+    status: &StatusBody,
+    applied: Position,
+) {
+    let row = &shared.words().followers[peer];
+    row.received.store(status.received.get(), Relaxed);
+    row.verified.store(status.verified.get(), Relaxed);
+    row.durable.store(status.durable.get(), Relaxed);
+    row.promised.store(status.promised.get(), Relaxed);
+    // Earlier releases send 0.
+    row.applied.store(if applied.0 == 0 { status.verified.get() } else { applied.0 }, Relaxed);
+    row.heard.store(now.at.0, Relaxed);
+    row.echo.store(status.echo.get(), Relaxed);
+    row.flags.store(u64::from(status.flags.get()), Relaxed);
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -241,25 +270,5 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         words.set_role(role, self.work.leader(self.settings.identity.node));
         list_followers(&self.shared, &self.settings, role == CoreRole::Leader);
-    }
-
-    /// Publishes the progress from a follower's status.
-    pub(super) fn share_follower(
-        &self,
-        now: Now,
-        peer: usize,
-        status: &StatusBody,
-        applied: Position,
-    ) {
-        let row = &self.shared.words().followers[peer];
-        row.received.store(status.received.get(), Relaxed);
-        row.verified.store(status.verified.get(), Relaxed);
-        row.durable.store(status.durable.get(), Relaxed);
-        row.promised.store(status.promised.get(), Relaxed);
-        // Earlier releases send 0.
-        row.applied.store(if applied.0 == 0 { status.verified.get() } else { applied.0 }, Relaxed);
-        row.heard.store(now.at.0, Relaxed);
-        row.echo.store(status.echo.get(), Relaxed);
-        row.flags.store(u64::from(status.flags.get()), Relaxed);
     }
 }

@@ -4,18 +4,14 @@ use core::mem;
 
 use crossbeam_channel::Sender;
 
-use super::core::Core;
 use super::counters::Counters;
 use quorate_base::frame::Predecessor;
 use quorate_base::limits::MAILBOX_DEPTH;
 use quorate_base::link::{CoreEvent, CoreToControl, CoreWakers, TransferNotice};
 use quorate_base::types::{Leadership, Nanos, Position};
-use quorate_journal::SegmentMemory;
-use quorate_machine::service::Service;
 use quorate_transport::stream::datagram::{
     DATAGRAM_VERSION, DatagramError, DatagramHeader, DatagramKind,
 };
-use quorate_transport::stream::network::Network;
 
 /// Minimum time between two wake-ups of control, ns. A suppressed wake-up follows when it ends.
 const WAKE_INTERVAL_NS: u64 = 500 * Nanos::MICROSECOND;
@@ -205,24 +201,5 @@ impl Notifier {
     pub(super) fn refuse_truncation(&mut self, at: Predecessor, bound: Position) {
         let Predecessor { position, sequence, .. } = at;
         self.event(CoreEvent::KeepsLog { position, sequence, bound });
-    }
-}
-
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    pub(super) fn notify_control(&mut self, notice: CoreToControl) {
-        self.notifier.send(notice);
-    }
-
-    pub(super) fn event(&mut self, event: CoreEvent) {
-        self.notifier.event(event);
-    }
-
-    #[inline]
-    pub(super) fn wake_sync(&mut self) {
-        self.notifier.wake_sync();
-    }
-
-    pub(super) fn out_of_segments(&mut self) {
-        self.notifier.out_of_segments(self.log.tail().position);
     }
 }

@@ -6,7 +6,7 @@ use core::mem;
 use core::sync::atomic::Ordering::Relaxed;
 use std::collections::VecDeque;
 
-use super::core::{Core, Now};
+use super::core::Core;
 use quorate_base::frame::Predecessor;
 use quorate_base::limits::STAGE_ROWS;
 use quorate_base::link::{Shared, SharedWords, Stage};
@@ -216,22 +216,5 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let every = if every == 0 { 0 } else { every.next_power_of_two() };
         self.stages = Stages::every(every, clock);
         self.shared.words().stages_every.store(every, Relaxed);
-    }
-
-    /// See [`Stages::joined`].
-    #[inline]
-    pub(super) fn joined(&mut self, now: Now) {
-        self.stages.joined(self.log.tail(), now.at, &self.shared);
-    }
-
-    #[inline(always)]
-    pub(super) fn frames_joined(&mut self, before: Predecessor, now: Now) {
-        self.stages.frames_joined(before, &self.log, now.at, &self.shared);
-    }
-
-    /// See [`Stages::reached`].
-    #[inline]
-    pub(super) fn reached(&mut self, stage: Stage, through: Position) {
-        self.stages.reached(stage, through, &self.shared);
     }
 }

@@ -659,7 +659,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn refuse_for_lack_of_room(&mut self, now: Now, hello: &PendingHello, is_log_full: bool) {
-        let lacks_space = self.lacks_space(is_log_full);
+        let lacks_space = self.counters.lacks_space(is_log_full, &self.shared);
         let reason = if lacks_space { RefuseReason::NoSpace } else { RefuseReason::BackPressure };
         self.refuse(now, hello.from, U64::new(hello.nonce), reason);
     }
@@ -918,23 +918,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.consume_request(now, channel);
         }
         work
-    }
-
-    /// Whether a lack of room in the log is because segment allocation fails, and not because the
-    /// next segment is still being prepared. Counts the refusal if so.
-    pub(super) fn lacks_space(&mut self, no_room: bool) -> bool {
-        let blocked = self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0;
-        self.counters.no_space_refusals += u64::from(no_room && blocked);
-        no_room && blocked
-    }
-
-    pub(super) fn notify_client(
-        &mut self,
-        channel: ChannelIndex,
-        kind: AnswerKind,
-        command: ClientSequence,
-    ) -> bool {
-        self.clients.notify(channel, kind, command, &mut self.counters)
     }
 
     /// Records a query's read index and triggers a heartbeat. The query stays at the front of its

@@ -161,12 +161,4 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.set_control(GroupControl::Durability, to.value(), by, now);
         }
     }
-
-    pub(crate) fn pending_durability(&self) -> GroupSetting {
-        self.cluster.pending_durability(&self.work)
-    }
-
-    pub(crate) fn counted_durability(&self) -> Durability {
-        self.cluster.counted_durability(&self.work)
-    }
 }

@@ -114,7 +114,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let all = closing.settled[..peers].iter().all(|settled| *settled >= closing.end);
         if all && !core::mem::replace(&mut closing.reported, true) {
             let position = closing.end;
-            self.notify_control(CoreToControl::GroupStops { position, sequence, leads: true });
+            self.notifier.send(CoreToControl::GroupStops { position, sequence, leads: true });
         }
     }
 
@@ -123,11 +123,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(crate) fn last_entry_applied(&mut self, end: Position, sequence: Sequence, term: Term) {
         let follows = matches!(self.work, Work::Follower(_)) && term == self.fence.term;
         if follows && end == self.log.tail().position {
-            self.notify_control(CoreToControl::GroupStops {
-                position: end,
-                sequence,
-                leads: false,
-            });
+            self.notifier.send(CoreToControl::GroupStops { position: end, sequence, leads: false });
         }
     }
 }

@@ -106,7 +106,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let is_over = is_idle || grace_ns == 0;
             *drain = if is_over { Drain::Over } else { Drain::Since(now.at) };
             if !is_over {
-                self.notify_control(CoreToControl::AwaitsEvents { wait_ns: grace_ns });
+                self.notifier.send(CoreToControl::AwaitsEvents { wait_ns: grace_ns });
             }
             return is_over;
         };
@@ -115,9 +115,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return false;
         }
         *drain = Drain::Over;
-        self.notify_control(CoreToControl::AwaitsEvents { wait_ns: 0 });
+        self.notifier.send(CoreToControl::AwaitsEvents { wait_ns: 0 });
         if !is_idle {
-            self.notify_control(CoreToControl::EventsInterrupted { waited_ns });
+            self.notifier.send(CoreToControl::EventsInterrupted { waited_ns });
         }
         true
     }

@@ -160,7 +160,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let next = ClientSequence(ingress.appended.0 + 1);
         self.as_leader.holds.expect_resend(place_of(channel), now.at);
         // After this refusal, the client sends everything unanswered on a new channel.
-        self.notify_client(channel, AnswerKind::BackPressure, next)
+        self.clients.notify(channel, AnswerKind::BackPressure, next, &mut self.counters)
     }
 
     /// Looks at the queue after entries were applied. Returns how many channels may go on.

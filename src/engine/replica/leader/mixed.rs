@@ -137,7 +137,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let before = self.log.tail();
         let time = self.cluster_time(now);
         self.log.append_mixed(self.fence.term, time, further, payload_bytes);
-        self.frames_joined(before, now);
+        self.stages.frames_joined(before, &self.log, now.at, &self.shared);
         self.note_sent();
         usize::from(further) + 1
     }

@@ -47,6 +47,7 @@ use self::quorum::{LeaderSide, Progress};
 use self::turns::Turns;
 use super::cluster::members::pace;
 use super::core::{Core, Deadlines, Now, Work};
+use super::counters::share_follower;
 use super::follower::matching;
 use super::settings::{CoreSettings, PEERS_MAX};
 use crate::waits::Holds;
@@ -315,7 +316,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let durability = self.settings.durability.at(opening.reserved.get().into());
         let setting = GroupControl::Durability.entry(durability.value());
         if !self.log.room_for(size_of::<TermStart>() + size_of::<GroupSetting>() + 128) {
-            self.out_of_segments();
+            self.notifier.out_of_segments(self.log.tail().position);
             return false;
         }
         let term = self.fence.term;
@@ -336,7 +337,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         leading.term_opened = end;
         leading.opened = mutants.has(Mutant::OpenEarly);
         let leadership = leading.leadership;
-        self.notify_control(CoreToControl::Entered { leadership, leads: true, tail: Tail(end) });
+        self.notifier.send(CoreToControl::Entered { leadership, leads: true, tail: Tail(end) });
         self.state.role_changed(Role::Leader);
         true
     }
@@ -356,7 +357,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if appended {
             self.appended();
         } else {
-            self.out_of_segments();
+            self.notifier.out_of_segments(self.log.tail().position);
         }
         appended
     }
@@ -379,7 +380,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut work = self.serve_clients(now);
         if self.cluster.durability.leader == DurabilityLevel::Disk {
             // A sync takes longer than a send, so the disk starts first.
-            self.wake_sync();
+            self.notifier.wake_sync();
         }
         work += self.transmit(now);
         work += self.advance_commit(now);
@@ -420,7 +421,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             match transmit {
                 Transmit::Fresh { from, to } => {
                     self.send_range(now, Destination::Members, from, to, 0);
-                    self.reached(Stage::Sent, to);
+                    self.stages.reached(Stage::Sent, to, &self.shared);
                     self.advertised_commit();
                 }
                 Transmit::Repair { to_receiver, from, to } => {
@@ -542,7 +543,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if flags & STATUS_SUBSCRIBED != 0 {
             leading.subscribed_until = now.at.plus(self.settings.leader_timeout_ns);
         }
-        self.share_follower(now, peer, status, header.position());
+        share_follower(&self.shared, now, peer, status, header.position());
         self.on_path_status(now, peer, status);
         let Work::Leader(leading) = &mut self.work else { return };
         leading.rejoins[peer] = match leading.rejoins[peer] {
@@ -599,7 +600,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.commit.0 == self.log.tail().position {
             return 0;
         }
-        let durability = self.counted_durability();
+        let durability = self.cluster.counted_durability(&self.work);
         let acked = self.acked_position(durability.leader);
         let promised =
             if self.planted(Mutant::CommitBeforeDisk) { self.log.tail().position } else { acked };
@@ -656,7 +657,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         leading.quorum = heard;
         leading.over = !heard;
-        self.event(CoreEvent::Quorum { present: heard });
+        self.notifier.event(CoreEvent::Quorum { present: heard });
         self.shared.words().quorum.store(u64::from(heard), core::sync::atomic::Ordering::Relaxed);
         if !heard {
             self.counters.quorum_losses += 1;
@@ -676,7 +677,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             match rejoin.proof {
                 None if pauses => {}
                 None => {
-                    let setting = self.pending_durability();
+                    let setting = self.cluster.pending_durability(&self.work);
                     let appended =
                         self.append_entry(now, Kind::GroupSetting, &[setting.as_bytes()]);
                     let end = self.log.tail().position;
@@ -694,7 +695,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                             if once { Nanos(u64::MAX) } else { now.at.plus(READMIT_REPEAT_NS) };
                         let Rejoin { incarnation, needed, .. } = *rejoin;
                         let node = self.settings.peers[peer].node;
-                        self.notify_control(CoreToControl::Readmit { node, incarnation, needed });
+                        self.notifier.send(CoreToControl::Readmit { node, incarnation, needed });
                     }
                 }
             }
@@ -714,7 +715,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let bytes = tail.0.saturating_sub(leading.others[peer].verified.0);
         if bytes > window {
             self.cancel_drain();
-            return self.notify_control(CoreToControl::HandOver { to, behind: Some(bytes) });
+            return self.notifier.send(CoreToControl::HandOver { to, behind: Some(bytes) });
         }
         if !self.drain_events(now) {
             self.as_leader.outgoing.successor = Some(to);
@@ -747,7 +748,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && !core::mem::replace(&mut leading.transfer_reported, true)
         {
             let to = self.settings.peers[peer].node;
-            self.notify_control(CoreToControl::HandOver { to, behind: None });
+            self.notifier.send(CoreToControl::HandOver { to, behind: None });
         }
     }
 

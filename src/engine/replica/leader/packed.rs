@@ -129,7 +129,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             });
         });
         appended.map_err(|_| self.no_room())?;
-        self.frames_joined(before, now);
+        self.stages.frames_joined(before, &self.log, now.at, &self.shared);
         self.clients.ingress[channel.0 as usize].appended = ClientSequence(start + count - 1);
         Ok(count)
     }
@@ -168,7 +168,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         });
         appended.map_err(|_| self.no_room())?;
-        self.frames_joined(before, now);
+        self.stages.frames_joined(before, &self.log, now.at, &self.shared);
         self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
         Ok(next - start)
     }

@@ -162,7 +162,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return Some(1);
             }
             NotAppended::Refused(why) => {
-                self.notify_client(channel, why, request.client_sequence()).then_some(())?;
+                self.clients
+                    .notify(channel, why, request.client_sequence(), &mut self.counters)
+                    .then_some(())?;
             }
         }
         self.consume_request(now, channel);
@@ -279,7 +281,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if appended.is_err() {
             return Err(self.no_room());
         }
-        self.joined(now);
+        self.stages.joined(self.log.tail(), now.at, &self.shared);
         self.note_sent();
         self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
         self.clients.channels.consume_burst(now.at, channel, &self.network.lent(), bytes);
@@ -289,8 +291,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The refusal of a command for which the log has no room.
     #[cold]
     pub(super) fn no_room(&mut self) -> NotAppended {
-        self.out_of_segments();
-        if self.lacks_space(true) {
+        self.notifier.out_of_segments(self.log.tail().position);
+        if self.counters.lacks_space(true, &self.shared) {
             return NotAppended::Refused(AnswerKind::NoSpace);
         }
         self.counters.back_pressure += 1;

@@ -473,7 +473,8 @@ fn raise_of_the_durability_never_lowers_a_pending_policy() {
         world.nodes[0].order(ControlToCore::RaiseDurability { to, by: Who::default() });
     }
     world.run(2000, |_| false);
-    assert_eq!(world.nodes[0].core.counted_durability().follower, DurabilityLevel::Disk);
+    let core = &world.nodes[0].core;
+    assert_eq!(core.cluster.counted_durability(&core.work).follower, DurabilityLevel::Disk);
 }
 
 #[test]
