@@ -124,6 +124,8 @@ capabilities! {
     ExactAnswers = 11;
     /// The state keeps the results of commands that have an idempotency key.
     IdempotencyKeys = 11;
+    /// The leader can release the last reply of an idle session.
+    LastReplyRelease = 11;
 }
 
 impl Capability {

@@ -6,6 +6,9 @@
 //! are dropped. The leader does this only while space is short, so most logs have no such entry, and
 //! a client that takes a session over usually finds more replies.
 //!
+//! From feature level 11 the entry also drops the last reply if that is large. Otherwise a few idle
+//! sessions could hold all the space.
+//!
 //! # Invariants
 //!
 //! * Only replies that the session's client has received are released.
@@ -16,20 +19,28 @@ use zerocopy::IntoBytes;
 use super::Clients;
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_machine::session::Sessions;
+use quorate_machine::session::State;
 use quorate_transport::channel::table::ChannelIndex;
 use quorate_transport::stream::network::Network;
 
 /// The channels that one call looks at.
 const LOOKS: usize = 128;
+/// A last reply of up to this size is always kept, for a client that takes the session over.
+const LAST_REPLY_BYTES_MAX: usize = 4096;
 
 impl Clients {
     /// The entry for a channel whose session is idle and has replies to release.
-    fn release_entry(&self, channel: ChannelIndex, sessions: &Sessions) -> Option<CommandPrefix> {
+    fn release_entry(
+        &self,
+        channel: ChannelIndex,
+        state: &State<impl Service>,
+    ) -> Option<CommandPrefix> {
+        let sessions = state.sessions();
         let channels = &self.channels;
         let ingress = &self.ingress[channel.0 as usize];
         let info = sessions.info(ingress.session)?;
@@ -46,7 +57,11 @@ impl Clients {
             && ingress.answered == Some(info.last)
             && end.acknowledged() == end.sender().tail();
         let received = if has_all { info.last } else { ingress.confirmed };
-        let through = received.0.min(info.last.0.saturating_sub(1));
+        let keeps_last = !Capability::LastReplyRelease.is_enabled_at(state.feature_level())
+            || sessions
+                .reply(info.id, info.last)
+                .is_none_or(|it| it.length <= LAST_REPLY_BYTES_MAX);
+        let through = received.0.min(info.last.0.saturating_sub(keeps_last.into()));
         (through > info.forgotten_through.max(ingress.released).0).then(|| CommandPrefix {
             session: ingress.session.0.into(),
             client_sequence: info.last.0.into(),
@@ -68,7 +83,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let index = (self.clients.release_cursor + 1) % count;
             self.clients.release_cursor = index;
             let channel = ChannelIndex(index as u32);
-            let Some(entry) = self.clients.release_entry(channel, self.state.sessions()) else {
+            let Some(entry) = self.clients.release_entry(channel, &self.state) else {
                 continue;
             };
             if !self.append_entry(now, Kind::CommandBatch, &[entry.as_bytes()]) {

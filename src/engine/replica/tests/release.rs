@@ -3,6 +3,8 @@
 use super::clients::network;
 use super::runs::{client_settings, connect};
 use super::{Faults, World, address, settings};
+use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::link::ControlToCore;
 use quorate_base::types::Nanos;
 use quorate_client::{ClientState, Gateway, Outcome, SessionOptions};
 
@@ -10,6 +12,10 @@ use quorate_client::{ClientState, Gateway, Outcome, SessionOptions};
 const COMMAND: [u8; 1000] = [7; 1000];
 
 fn world() -> World {
+    world_at(None)
+}
+
+fn world_at(level: Option<u64>) -> World {
     let node = |node| {
         let mut settings = settings(node, 3);
         settings.limits.sessions.reply_bytes_total = 64 * 1024;
@@ -17,6 +23,9 @@ fn world() -> World {
         settings
     };
     let mut world = World::of((0..3).map(node).collect(), Faults::default(), 1);
+    if let Some(level) = level {
+        world.nodes[0].order(ControlToCore::FoundingLevel(level));
+    }
     world.lead(1);
     world
 }
@@ -96,4 +105,18 @@ fn session_of_a_gateway_confirms_its_replies_when_it_falls_idle() {
     assert_stored(&world, 20, 20);
     run(&mut world, |now| _ = gateway.poll(now, |_, _| {}));
     assert_stored(&world, 20, 1);
+}
+
+#[test]
+fn idle_sessions_cannot_hold_the_space_with_their_last_replies() {
+    let mut world = world_at(Some(NEWEST_LEVEL));
+    let mut gateway = Gateway::new(client_settings(), network(&world)).unwrap();
+    // The space holds only eight of these replies.
+    for _ in 0..12 {
+        let key = gateway.open(SessionOptions::default()).unwrap();
+        run(&mut world, |now| _ = gateway.poll(now, |_, _| {}));
+        (0..3).for_each(|_| _ = gateway.send(key, &[7; 8000]).unwrap());
+        run(&mut world, |now| _ = gateway.poll(now, |_, _| {}));
+    }
+    assert_stored(&world, 36, 0);
 }

@@ -436,6 +436,16 @@ impl<S: Service> State<S> {
         bytes: &[u8],
     ) -> Outcome {
         match self.sessions.judge(session, client_sequence) {
+            // The leader's own entry, which releases this reply too.
+            Verdict::Stored
+                if bytes.is_empty()
+                    && received == client_sequence.0
+                    && Capability::LastReplyRelease.is_enabled_at(self.feature_level) =>
+            {
+                self.sessions.received_through(session, client_sequence);
+                self.sessions.active(session, self.time);
+                Outcome::None
+            }
             Verdict::Stored => {
                 // The client cannot have the reply to a command that it is sending.
                 let received = ClientSequence(received.min(client_sequence.0 - 1));
