@@ -45,6 +45,7 @@ impl Service for AnyService {
         fn version() -> u32;
         fn versions() -> RangeInclusive<u32>;
         fn text_form() -> Option<&dyn TextForm>;
+        fn command_kind(start: &[u8]) -> u32;
         fn query(request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection>;
         fn query_with(context: &QueryContext<'_>, request: &[u8], reply: &mut Reply<'_>)
             -> Result<(), Rejection>;

@@ -60,6 +60,9 @@ pub use timers::TIMER_RETRY_NS;
 pub use quorate_base::frame::output::{IdentityName, NameError, StreamName};
 pub use quorate_base::frame::payload::batch_items;
 
+/// The number of a command's first bytes that [`Service::command_kind`] gets.
+pub const COMMAND_START_BYTES: usize = 128;
+
 /// A deterministic state machine. Every node applies committed commands to its own copy, in log
 /// order, on the core thread.
 ///
@@ -97,6 +100,18 @@ pub trait Service: Send {
     /// which also provides the schema.
     fn text_form(&self) -> Option<&dyn TextForm> {
         None
+    }
+    /// Returns a number that is the same for commands of a similar cost. By default it is the
+    /// command's first byte. A typed service names its kinds by itself, and a wrapper of one should
+    /// forward this method.
+    ///
+    /// A leader whose service is slow estimates a command's cost from earlier ones of its kind. It
+    /// tells about a hundred kinds apart. The result only decides how soon a command enters the log.
+    ///
+    /// `start` always has [`COMMAND_START_BYTES`] bytes: those of the command, and then zeros. They
+    /// are not validated. The leader calls this on the core thread, so it must be quick and never panic.
+    fn command_kind(&self, start: &[u8]) -> u32 {
+        start.first().map_or(0, |byte| u32::from(*byte))
     }
     /// Starts a transaction: one command, one batch or one timer.
     fn begin(&mut self);

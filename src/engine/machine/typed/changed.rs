@@ -168,6 +168,12 @@ impl<const VERSION: u32, Old: Message, New: Message, const PREFIX: u16> Message
             Self::New(_) => VERSION,
         }
     }
+    fn kind_of_encoding(start: &[u8]) -> u32 {
+        match Self::NEW_FORM.strip(start) {
+            None => Old::kind_of_encoding(start),
+            Some(start) => super::kind::in_version(New::kind_of_encoding(start), VERSION),
+        }
+    }
     fn is_read_back(&self, is_doubtful: bool) -> bool {
         match self {
             Self::Old(old) => old.is_read_back(is_doubtful),

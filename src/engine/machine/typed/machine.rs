@@ -290,6 +290,9 @@ impl<M: Machine> Service for M {
     fn text_form(&self) -> Option<&dyn TextForm> {
         Some(&Text::<M>(PhantomData))
     }
+    fn command_kind(&self, start: &[u8]) -> u32 {
+        M::Command::kind_of_encoding(start)
+    }
     fn capacity(&self, index: usize) -> Option<Capacity> {
         const { assert!(M::LIMITS.len() <= SERVICE_LIMITS_MAX, "a service has at most 8 limits") };
         const { assert!(Limit::have_distinct_names(M::LIMITS), "two limits have the same name") };

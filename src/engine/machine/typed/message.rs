@@ -49,6 +49,12 @@ pub trait Message: Sized + Send + 'static {
     fn first_service_version(&self) -> u32 {
         0
     }
+    /// The kind of the command whose encoding begins with `start`.
+    #[doc(hidden)]
+    #[must_use]
+    fn kind_of_encoding(start: &[u8]) -> u32 {
+        super::kind::of_encoding(start)
+    }
     /// False if a receiver would misread this value. Unless `is_doubtful`, the test is a quick one.
     #[doc(hidden)]
     fn is_read_back(&self, _is_doubtful: bool) -> bool {

@@ -56,6 +56,7 @@ mod encoded;
 mod engine_types;
 mod hasher;
 mod key_hasher;
+mod kind;
 mod limit;
 mod machine;
 mod map;

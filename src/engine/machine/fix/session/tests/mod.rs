@@ -8,6 +8,7 @@ mod checker;
 mod dealer;
 mod dialled;
 mod initiator;
+mod kinds;
 mod lossy;
 mod matrices;
 mod peer;
