@@ -5,7 +5,7 @@ use super::source::sources;
 
 /// Each type, the folder of its `impl` blocks, and its number of methods. Only ever lower a number.
 const LARGE_TYPES: [(&str, &str, usize); 6] = [
-    ("Core", "src/engine/replica", 250),
+    ("Core", "src/engine/replica", 220),
     ("Election", "src/engine/control/election", 191),
     ("Turn", "src/engine/machine/fix", 140),
     ("Controller", "src/engine/control/controller", 97),

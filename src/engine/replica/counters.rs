@@ -247,7 +247,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             words.calls_held.store(if holds { effects.outbox.held() } else { 0 }, Relaxed);
             let is_backlogged = self.has_event_backlog();
             words.events_backlogged.store(is_backlogged.into(), Relaxed);
-            let waiting_ms = if is_backlogged { self.timers_waiting_ms() } else { 0 };
+            let waiting_ms = if is_backlogged { self.as_leader.timers_waiting_ms() } else { 0 };
             words.timers_waiting_ms.store(waiting_ms, Relaxed);
         }
     }

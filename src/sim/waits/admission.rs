@@ -18,6 +18,8 @@ const DRAWS: usize = 5;
 const DRAWS_WITH_KINDS: usize = 2;
 /// Each set-up is played this often, because a longest wait depends on how the sessions' commands meet.
 const PLAYS: u64 = 3;
+/// The seed of the first set-up whose nodes are always far apart.
+const FIRST_DISTANT_SEED: u64 = 301;
 const DESK: usize = 0;
 const TRADER: usize = 1;
 const FIRST_WORKER: usize = 2;
@@ -38,6 +40,8 @@ enum Kind {
     MixedBatch,
     /// Only a command's kind can tell the leader where the slow ones begin.
     CheapThenSlow,
+    /// A cheap burst of many kinds that the leader has never timed, one kind after another.
+    NewKinds,
 }
 
 const PAST: [Kind; 5] =
@@ -51,6 +55,8 @@ const NEW: [Kind; 7] = [
     Kind::SlowBatch,
     Kind::MixedBatch,
 ];
+/// The new traffic that has kinds which the leader has never timed.
+const UNTIMED: [Kind; 2] = [Kind::NewKinds, Kind::CheapThenSlow];
 
 fn pick<T: Copy>(random: &mut Prng, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
@@ -75,14 +81,16 @@ impl Kind {
                 cheap_first: pick(random, &[16, 40, 200]),
                 ..Traffic::new(450, pick(random, &[2_000, 20_000]), 250)
             },
+            Self::NewKinds => Traffic { per_kind: 16, ..Traffic::new(240, CHEAP_US, 240) },
         }
     }
 }
 
 fn describe(traffic: Traffic) -> String {
-    let Traffic { count, cost_us, one_in, cheap_first, depth, pause_us } = traffic;
+    let Traffic { count, cost_us, one_in, cheap_first, per_kind, depth, pause_us } = traffic;
     let cost = match (cost_us, one_in) {
         (0, _) => return "nothing".to_owned(),
+        _ if per_kind > 0 => format!("cheap of {} new kinds", count / per_kind),
         (CHEAP_US, _) => "cheap".to_owned(),
         _ if cheap_first > 0 => format!("with {cheap_first} cheap before those of {cost_us} us"),
         (_, 1) => format!("of {cost_us} us"),
@@ -133,6 +141,11 @@ impl SetUp {
             rest_ms: pick(random, &[0, 1_500]),
             new: new.draw(false, random),
         }
+    }
+
+    /// Makes each commit take a long round trip.
+    const fn far_apart(self) -> Self {
+        Self { nodes: 3, delay_us: 30_000, ..self }
     }
 
     /// Returns the longest wait of the desk, of the trader and of any worker. The desk's cheap
@@ -228,6 +241,10 @@ fn no_session_waits_longer_than_recorded() {
     let typed = pairs.chain(turning).flat_map(|pair| [(pair, true); DRAWS_WITH_KINDS]);
     let draws = (1..).zip(plain.chain(typed));
     let set_ups = draws.map(|(seed, ((past, new), kinds))| SetUp::draw(seed, past, new, kinds));
+    let untimed = PAST.into_iter().flat_map(|past| UNTIMED.map(|new| (past, new)));
+    let distant = (FIRST_DISTANT_SEED..).zip(untimed);
+    let distant = distant.map(|(seed, (past, new))| SetUp::draw(seed, past, new, true).far_apart());
+    let set_ups = set_ups.chain(distant);
     let rows: Vec<_> = set_ups.flat_map(|set_up| set_up.rows()).collect();
     table::check("admission", &rows);
 }

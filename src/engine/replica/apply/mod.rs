@@ -223,7 +223,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     fn on_term_opened(&mut self, now: Now) {
         self.notifier.send(CoreToControl::Inherited(self.counters.commands_applied));
-        self.open_outgoing();
+        self.as_leader.outgoing.open();
         self.record_schema(now);
         if !self.planted(Mutant::KeepClosingMarks) {
             self.state.sessions_mut().name_again();

@@ -165,7 +165,7 @@ impl Progress {
             Record::Expiry(session) => {
                 batch.shorten_step(sequence);
                 core.applier.last_expiry = sequence;
-                core.as_leader.turns.note_applied_expiry();
+                core.as_leader.admission.on_expiry_applied();
                 if leads && let Some(channel) = core.clients.channels.find(session) {
                     core.clients.settle(channel, &core.state);
                 }
@@ -232,7 +232,10 @@ impl Progress {
         let slowest_ns = batch.end(&mut core.applier.timing, core.state.sequence());
         if let Some(ns) = batch.slow_ns() {
             core.applier.unread_ns = ns;
-            core.note_slow_batch(ns, &batch.slow_steps());
+            let applied = core.state.sequence();
+            let charges =
+                core.as_leader.admission.on_applied(applied, ns, &batch.slow_steps(), leads);
+            core.applier.timing.time_each_entry(charges);
             let received = core.counters.datagrams_received;
             if let Some(began) =
                 core.applier.rest_after(now.at, slowest_ns, received, &core.work, &core.settings)

@@ -90,7 +90,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let room = if allowance.is_some() { self.log.unwritten() } else { &mut [] };
             let mut mixer = Mixer::new(room, self.settings.run_bytes_max());
             let lent = self.network.lent();
-            let sessions = self.state.sessions_mut();
+            let state = &mut self.state;
+            let admission = &mut self.as_leader.admission;
             let unpacked = channels.unpack(now.at, channel, &lent, |index, request, payload| {
                 let ingress = &mut ingress[index.0 as usize];
                 if request.kind == RequestKind::KeepAlive as u8 {
@@ -100,8 +101,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     return Offer::Taken;
                 }
                 let Some(allowance) = &allowance else { return Offer::Declined };
-                let applied = sessions.hear_command(ingress.session, now.at);
-                allowance.offer(&mut mixer, applied, ingress, request, payload)
+                let applied = state.sessions_mut().hear_command(ingress.session, now.at);
+                let book = |command: &[u8], before| {
+                    admission.on_mixed(index, state.service(), command, before);
+                };
+                allowance.offer(&mut mixer, applied, ingress, request, payload, book)
             });
             let hello = match unpacked {
                 None => return appended,
@@ -111,7 +115,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     Some((Origin::Gateway(via), hello))
                 }
                 Some(Unpacked::Heard(session)) => {
-                    sessions.hear(session, now.at);
+                    state.sessions_mut().hear(session, now.at);
                     None
                 }
                 Some(Unpacked::Nothing) => None,

@@ -737,7 +737,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
         };
-        self.as_leader.turns.open(channel, session, last);
+        self.as_leader.admission.on_channel_opened(channel, session);
         self.state.sessions_mut().hear(session, now.at);
         let body = WelcomeBody {
             nonce: U64::new(hello.nonce),
@@ -850,8 +850,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// requests taken.
     pub(super) fn serve_clients(&mut self, now: Now) -> usize {
         let transfer_target = matches!(&self.work, Work::Leader(leading) if leading.pauses());
-        let work =
-            if self.holds_intake(now) || transfer_target { 0 } else { self.take_requests(now) };
+        let is_held = self.work.holds_intake(now.at, self.log.tail().position, self.shared.words());
+        let work = if is_held || transfer_target { 0 } else { self.take_requests(now) };
         if !self.clients.gateways.is_empty() {
             self.empty_gateways(now);
         }

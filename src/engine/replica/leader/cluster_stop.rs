@@ -40,6 +40,17 @@ pub(crate) fn stops_group(payload: &[u8]) -> bool {
     setting.is_ok_and(|(setting, _)| setting.key.get() == SETTING_GROUP_STOPS)
 }
 
+impl Work {
+    /// Records the durable and commit positions from a peer's status.
+    pub(super) fn peer_settles(&mut self, peer: usize, durable: Position, commit: Position) {
+        if let Self::Leader(leading) = self
+            && let Some(closing) = &mut leading.closing
+        {
+            closing.settled[peer] = closing.settled[peer].max(durable.min(commit));
+        }
+    }
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the stop entry once the term is open. If that is not possible, control reports a timeout.
     pub(crate) fn stop_group(&mut self, by: Who, now: Now) {
@@ -67,7 +78,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(crate) fn stop_without(&mut self, node: NodeId) {
         if let Some(peer) = self.settings.index_of(node) {
             let end = self.log.tail().position;
-            self.peer_settles(peer, end, end);
+            self.work.peer_settles(peer, end, end);
             if let Work::Leader(leading) = &mut self.work
                 && let Some(early) = &mut leading.early_stop
             {
@@ -86,16 +97,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.stop_group(by, now);
         let end = self.log.tail().position;
         for peer in (0..NODES_MAX).filter(|peer| skipped[*peer]) {
-            self.peer_settles(peer, end, end);
-        }
-    }
-
-    /// Records the durable and commit positions from a peer's status.
-    pub(super) fn peer_settles(&mut self, peer: usize, durable: Position, commit: Position) {
-        if let Work::Leader(leading) = &mut self.work
-            && let Some(closing) = &mut leading.closing
-        {
-            closing.settled[peer] = closing.settled[peer].max(durable.min(commit));
+            self.work.peer_settles(peer, end, end);
         }
     }
 

@@ -18,9 +18,10 @@ use quorate_base::frame::expiry::ExpiryHead;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{ClientSequence, Sequence};
+use quorate_base::types::{ClientSequence, Sequence, Timestamp};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::{Rejection, Service};
+use quorate_machine::session::Sessions;
 use quorate_transport::channel::deadline::Deadline;
 use quorate_transport::channel::message::{AnswerHeader, AnswerKind, RequestHeader};
 use quorate_transport::channel::table::ChannelIndex;
@@ -34,6 +35,19 @@ impl Ingress {
         if !self.held.are_dropped() {
             self.deadline = Deadline::read(message);
         }
+    }
+
+    /// Whether the next command of the channel's session has missed its deadline.
+    #[inline(always)]
+    pub(super) fn is_late(&self, sessions: &Sessions, time: Timestamp) -> bool {
+        self.deadline.is_set() && self.is_next_late(sessions, time)
+    }
+
+    #[inline(never)]
+    fn is_next_late(&self, sessions: &Sessions, time: Timestamp) -> bool {
+        let applied = sessions.info(self.session).map_or(0, |info| info.last.0);
+        let next = ClientSequence(self.appended.0.max(applied) + 1);
+        self.deadline.is_missed(next, time)
     }
 }
 
@@ -51,20 +65,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.expire_resent(now, channel, message.client_sequence());
         }
         self.consume_request(now, channel);
-    }
-
-    /// Whether the next command of a channel's session has missed its deadline.
-    #[inline(always)]
-    pub(super) fn is_late(&self, now: Now, channel: ChannelIndex) -> bool {
-        let ingress = &self.clients.ingress[channel.0 as usize];
-        ingress.deadline.is_set() && self.is_next_late(now, ingress)
-    }
-
-    #[inline(never)]
-    fn is_next_late(&self, now: Now, ingress: &Ingress) -> bool {
-        let applied = self.state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
-        let next = ClientSequence(ingress.appended.0.max(applied) + 1);
-        ingress.deadline.is_missed(next, now.time)
     }
 
     /// Records the expiry of up to `room` commands of the request at the front of a channel, from the
@@ -98,10 +98,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let head = ExpiryHead::new(first, ingress.deadline.time);
         let parts = [head.as_bytes(), digests[..count].as_bytes()];
         let time = self.cluster_time(now);
+        let before = self.log.tail().sequence;
         if self.log.append(Kind::GroupSetting, self.fence.term, time, &parts).is_err() {
             let why = self.no_room();
             return self.drop_request(now, channel, next, why);
         }
+        self.as_leader.admission.on_expiry_appended(before);
         self.clients.ingress[channel.0 as usize].appended =
             ClientSequence(next.client_sequence.get() + count as u64 - 1);
         if known + count == total {

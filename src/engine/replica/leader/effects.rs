@@ -10,6 +10,7 @@ use crossbeam_channel::Sender;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
+use super::LeaderPart;
 use super::held_calls::Deciding;
 use crate::core::{Core, Deadlines, Now, Work};
 use quorate_base::frame::Kind;
@@ -18,10 +19,11 @@ use quorate_base::limits::CALLS_MAX;
 use quorate_base::link::outlet::Receipt;
 use quorate_base::link::{CoreToControl, EventSender};
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{Nanos, NodeId, Position, Timestamp};
+use quorate_base::types::{GroupId, Nanos, NodeId, Position, Timestamp};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_machine::service::timers::{DUE_MAX, Timer};
+use quorate_machine::session::State;
 use quorate_transport::stream::network::Network;
 
 /// The cursor is recorded at most this often, ns, unless an eighth of the queue is acknowledged.
@@ -67,6 +69,57 @@ pub(crate) struct Outgoing {
     pub(crate) due: Deadlines,
 }
 
+impl Outgoing {
+    /// Resumes timers and event delivery from the replicated state when the term opens.
+    pub(crate) fn open(&mut self) {
+        let mut results = core::mem::take(&mut self.results);
+        results.clear();
+        let outlet = self.outlet.take();
+        // These were meant for an earlier term, whose event numbers may have been reused.
+        while outlet.as_ref().is_some_and(|it| it.operator().next_request().is_some()) {}
+        *self = Self { outlet, results, ..Self::default() };
+    }
+
+    /// Delivers events again after a drain.
+    pub(super) fn cancel_drain(&mut self) {
+        self.drain = Drain::None;
+        self.successor = None;
+    }
+
+    /// Hands the next events to the consumer. Returns their number.
+    fn deliver(&mut self, state: &State<impl Service>, group: GroupId) -> usize {
+        let Self { outlet: Some(outlet), round, delivered, drain: Drain::None, .. } = self else {
+            return 0;
+        };
+        let effects = state.effects();
+        if effects.outbox.waiting() == 0 {
+            return 0;
+        }
+        let current = outlet.round();
+        if round.replace(current) != Some(current) {
+            *delivered = outlet.taken().min(effects.outbox.last());
+        }
+        let mut count = 0;
+        while count < EVENTS_OUT_MAX
+            && let Some((number, key, event)) = effects.outbox.event_after(*delivered, group)
+            && outlet.hand_out(current, key, event, effects.outbox.is_held(number))
+        {
+            *delivered = number;
+            count += 1;
+        }
+        count
+    }
+}
+
+impl LeaderPart {
+    /// How long the first timer has waited for room in the event queue, or 0 if it does not wait.
+    #[cold]
+    pub(crate) fn timers_waiting_ms(&self) -> u64 {
+        let delay_ms = self.outgoing.timer_delay_ns.div_ceil(Nanos::MILLISECOND);
+        if self.event_room.timers_wait { delay_ms } else { 0 }
+    }
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the channel for service events. Without one, events stay queued for another leader.
     pub fn set_outlet(&mut self, outlet: Option<EventSender>) {
@@ -76,16 +129,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     pub(crate) fn outlet(&self) -> Option<&EventSender> {
         self.as_leader.outgoing.outlet.as_ref()
-    }
-
-    /// Resumes timers and event delivery from the replicated state when the term opens.
-    pub(crate) fn open_outgoing(&mut self) {
-        let mut results = core::mem::take(&mut self.as_leader.outgoing.results);
-        results.clear();
-        let outlet = self.as_leader.outgoing.outlet.take();
-        // These were meant for an earlier term, whose event numbers may have been reused.
-        while outlet.as_ref().is_some_and(|it| it.operator().next_request().is_some()) {}
-        self.as_leader.outgoing = Outgoing { outlet, results, ..Outgoing::default() };
     }
 
     /// Starts or continues a drain. Returns whether it is over.
@@ -122,11 +165,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         true
     }
 
-    /// Delivers events again after a drain.
-    pub(super) fn cancel_drain(&mut self) {
-        (self.as_leader.outgoing.drain, self.as_leader.outgoing.successor) = (Drain::None, None);
-    }
-
     /// Fires timers, delivers events and wakes their senders for one duty cycle. Returns the amount of work.
     pub(crate) fn serve_outgoing(&mut self, now: Now) -> usize {
         let Work::Leader(leading) = &self.work else { return 0 };
@@ -148,9 +186,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             {
                 work += self.serve_operator(now);
             }
-            work += self.deliver_events() + self.record_cursor(now) + self.serve_calls(now);
+            work += self.as_leader.outgoing.deliver(&self.state, self.settings.group);
+            work += self.record_cursor(now) + self.serve_calls(now);
         }
-        if let Some(check_at) = self.event_room_deadline(now) {
+        if let Some(check_at) = self.as_leader.event_room.deadline(now.at) {
             self.as_leader.outgoing.due.soft = Some(check_at);
         }
         work
@@ -176,7 +215,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return 0;
         }
         let mut due = [Timer::default(); DUE_MAX];
-        let room = self.timer_room().min(DUE_MAX as u64) as usize;
+        let room =
+            self.outlet().map_or(u64::MAX, |_| self.as_leader.event_room.timers(&self.state));
+        let room = room.min(DUE_MAX as u64) as usize;
         // One more shows whether any timer has to wait.
         let found = self.state.effects().timers.due(through, &mut due[..DUE_MAX.min(room + 1)]);
         let allowed = due[..found].iter().take(room);
@@ -194,13 +235,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         count
     }
 
-    /// How long the first timer has waited for room in the event queue, or 0 if it does not wait.
-    #[cold]
-    pub(crate) fn timers_waiting_ms(&self) -> u64 {
-        let delay_ms = self.as_leader.outgoing.timer_delay_ns.div_ceil(Nanos::MILLISECOND);
-        if self.as_leader.event_room.timers_wait { delay_ms } else { 0 }
-    }
-
     /// Planted bug: a timer that was due before this term never fires. Returns whether it was.
     fn postpone_inherited_timer(&mut self, now: Now, due: Timestamp) -> bool {
         let is_inherited = due <= self.state.term_started();
@@ -209,32 +243,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.as_leader.outgoing.due.sharp = Some(now.at.plus(wait));
         }
         is_inherited
-    }
-
-    fn deliver_events(&mut self) -> usize {
-        let Outgoing { outlet: Some(outlet), round, delivered, drain: Drain::None, .. } =
-            &mut self.as_leader.outgoing
-        else {
-            return 0;
-        };
-        let effects = self.state.effects();
-        if effects.outbox.waiting() == 0 {
-            return 0;
-        }
-        let current = outlet.round();
-        if round.replace(current) != Some(current) {
-            *delivered = outlet.taken().min(effects.outbox.last());
-        }
-        let mut count = 0;
-        while count < EVENTS_OUT_MAX
-            && let Some((number, key, event)) =
-                effects.outbox.event_after(*delivered, self.settings.group)
-            && outlet.hand_out(current, key, event, effects.outbox.is_held(number))
-        {
-            *delivered = number;
-            count += 1;
-        }
-        count
     }
 
     /// Records results, and continues a leadership transfer that waits for the drain.

@@ -6,12 +6,14 @@ use super::event_shares::{Queue, Sender, Shares};
 use super::held_commands::HeldCommands;
 use super::waiting::place_of;
 use crate::clients::session_queue::SessionQueue;
+use crate::clients::{Clients, Ingress};
 use crate::core::{Core, Now, Work};
 use crate::waits::Cause;
 use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
-use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_base::types::{ClientSequence, Nanos, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_machine::session::State;
 use quorate_transport::channel::message::{AnswerKind, RequestKind};
 use quorate_transport::channel::table::ChannelIndex;
 use quorate_transport::stream::network::Network;
@@ -43,74 +45,82 @@ impl EventRoom {
         }
     }
 
+    /// Counts the log through `tail` as entries that may emit.
+    #[inline(always)]
+    pub(super) fn note_sent(&mut self, tail: Sequence) {
+        self.sent_end = tail.0;
+    }
+
     /// What a sender without room waits for. A queue that is nearly empty limits only the entries in flight.
     pub(super) fn cause(&self) -> Cause {
         if self.shares.is_crowded() { Cause::Events } else { Cause::Backlog }
     }
-}
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// How many commands may enter the log, whoever sends them.
+    /// How many commands may follow `tail`, whoever sends them.
     #[inline(always)]
-    pub(super) fn open_event_room(&self) -> u64 {
-        self.as_leader.event_room.open_end.saturating_sub(self.log.tail().sequence.0)
+    pub(super) fn open_commands(&self, tail: Sequence) -> u64 {
+        self.open_end.saturating_sub(tail.0)
     }
 
-    /// How many of a channel's commands may enter the log.
+    /// How many commands of the channel with this `ingress` may follow `tail`.
     #[inline(always)]
-    pub(super) fn event_room(&mut self, channel: ChannelIndex) -> u64 {
-        match self.open_event_room() {
-            0 => self.shared_event_room(channel),
+    pub(super) fn commands(
+        &self,
+        tail: Sequence,
+        ingress: &mut Ingress,
+        state: &State<impl Service>,
+    ) -> u64 {
+        match self.open_commands(tail) {
+            0 => self.shared_commands(ingress, state),
             room => room,
         }
     }
 
     #[cold]
-    fn shared_event_room(&mut self, channel: ChannelIndex) -> u64 {
-        let ingress = &mut self.clients.ingress[channel.0 as usize];
-        let applied = self.state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
-        let events = self.state.effects().outbox.waiting_from(ingress.session);
+    fn shared_commands(&self, ingress: &mut Ingress, state: &State<impl Service>) -> u64 {
+        let applied = state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
+        let events = state.effects().outbox.waiting_from(ingress.session);
         ingress.has_emitted |= events > 0;
         let unapplied = ingress.appended.0.saturating_sub(applied);
         let sender = Sender { events, unapplied, is_quiet: applied > 0 && !ingress.has_emitted };
         ingress.events_due.take_if(|due| *due <= events);
         let missed = ingress.events_due.map(|due| due - events);
-        let shares = &self.as_leader.event_room.shares;
-        let in_flight = self.sent_in_flight();
+        let in_flight = self.sent_in_flight(state.sequence());
         let made_up =
-            missed.map_or(0, |missed| shares.entries_to_make_up(sender, missed, in_flight));
-        shares.shared_entries(sender, in_flight).max(made_up)
+            missed.map_or(0, |missed| self.shares.entries_to_make_up(sender, missed, in_flight));
+        self.shares.shared_entries(sender, in_flight).max(made_up)
     }
 
     /// How many timers may fire. No timer's entry is unapplied.
-    pub(super) fn timer_room(&self) -> u64 {
-        if self.outlet().is_none() {
-            return u64::MAX;
-        }
-        let shares = &self.as_leader.event_room.shares;
-        let events = self.state.effects().outbox.waiting_from(SessionId(0));
+    pub(super) fn timers(&self, state: &State<impl Service>) -> u64 {
+        let events = state.effects().outbox.waiting_from(SessionId(0));
         // The commands in flight do not count, so that busy clients cannot starve the timers.
-        let own = shares.shared_entries(Sender { events, unapplied: 0, is_quiet: true }, 0);
-        own.max(shares.open_entries_for_timers(events))
+        let own = self.shares.shared_entries(Sender { events, unapplied: 0, is_quiet: true }, 0);
+        own.max(self.shares.open_entries_for_timers(events))
     }
 
     /// Waiting commands occupy memory that all channels share. When that runs short, they go back to
     /// their client, which sends them again.
     #[cold]
-    pub(super) fn waiting_would_crowd_out(&self) -> bool {
-        self.as_leader.event_room.shares.is_crowded() && self.is_short_of_input_memory()
+    pub(super) fn would_crowd_out(&self, clients: &Clients) -> bool {
+        self.shares.is_crowded() && clients.is_short_of_input_memory()
     }
 
-    pub(super) fn sent_in_flight(&self) -> u64 {
-        self.as_leader.event_room.sent_end.saturating_sub(self.state.sequence().0)
+    pub(super) fn sent_in_flight(&self, applied: Sequence) -> u64 {
+        self.sent_end.saturating_sub(applied.0)
     }
 
-    /// Counts the whole log as entries that may emit.
-    #[inline(always)]
-    pub(super) fn note_sent(&mut self) {
-        self.as_leader.event_room.sent_end = self.log.tail().sequence.0;
+    fn has_waiting_sender(&self) -> bool {
+        self.timers_wait || !self.waiting.is_empty()
     }
 
+    /// When to look for room again.
+    pub(super) fn deadline(&self, now: Nanos) -> Option<Nanos> {
+        self.has_waiting_sender().then(|| now.plus(CHECK_NS))
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Makes a channel wait for room. Returns false if its commands are dropped meanwhile.
     #[cold]
     pub(super) fn keeps_waiting_command(&mut self, now: Now, channel: ChannelIndex) -> bool {
@@ -199,11 +209,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let Some(session) = self.as_leader.event_room.waiting.pop() else { break };
             let Some(channel) = self.clients.channels.find(session) else { continue };
             if self.as_leader.event_room.shares.is_crowded() {
-                self.reassure(now, channel);
+                self.clients.reassure(now.at, channel);
             }
-            let held = self.clients.ingress[channel.0 as usize].held;
+            let ingress = &mut self.clients.ingress[channel.0 as usize];
+            let held = ingress.held;
+            let room =
+                self.as_leader.event_room.commands(self.log.tail().sequence, ingress, &self.state);
             // An expiry needs no room.
-            let has_room = self.event_room(channel) > 0 || self.is_late(now, channel);
+            let has_room = room > 0 || ingress.is_late(self.state.sessions(), now.time);
             if held.are_dropped() {
                 if !(has_room && self.ask_for_dropped(now, channel, senders)) {
                     self.as_leader.event_room.waiting.join(channel, session);
@@ -221,19 +234,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         count
     }
 
-    fn has_waiting_sender(&self) -> bool {
-        self.as_leader.event_room.timers_wait || !self.as_leader.event_room.waiting.is_empty()
-    }
-
-    /// When to look for room again.
-    pub(super) fn event_room_deadline(&self, now: Now) -> Option<Nanos> {
-        self.has_waiting_sender().then(|| now.at.plus(CHECK_NS))
-    }
-
     /// Whether a session or the timers wait for the handler.
     pub(crate) fn has_event_backlog(&self) -> bool {
         matches!(self.work, Work::Leader(_))
-            && self.has_waiting_sender()
+            && self.as_leader.event_room.has_waiting_sender()
             && self.as_leader.event_room.shares.is_crowded()
     }
 }

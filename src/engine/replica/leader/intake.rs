@@ -4,11 +4,9 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::core::{Core, Now, Work};
+use crate::core::Work;
+use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, Position};
-use quorate_journal::SegmentMemory;
-use quorate_machine::service::Service;
-use quorate_transport::stream::network::Network;
 
 /// Unused time that may be spent later, ns. It makes up for a sleep that ends late.
 const CREDIT_NS: u64 = 5 * Nanos::MILLISECOND;
@@ -67,21 +65,17 @@ impl Intake {
     }
 }
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Whether the leader takes no client messages in this duty cycle.
+impl Work {
+    /// Whether a leader whose log ends at `tail` takes no client messages in this duty cycle.
     #[inline]
-    pub(crate) fn holds_intake(&mut self, now: Now) -> bool {
-        let Work::Leader(leading) = &mut self.work else { return false };
-        let words = self.shared.words();
-        let limit = words.intake_limit.load(Relaxed);
-        if leading.intake.charge(now.at, self.log.tail().position, limit) {
+    pub(crate) fn holds_intake(&mut self, now: Nanos, tail: Position, words: &SharedWords) -> bool {
+        let Self::Leader(leading) = self else { return false };
+        if leading.intake.charge(now, tail, words.intake_limit.load(Relaxed)) {
             words.intake_pauses.fetch_add(1, Relaxed);
         }
         leading.intake.paused
     }
-}
 
-impl Work {
     /// The bytes that this duty cycle may still append at `tail`. Its last command may exceed them.
     #[inline]
     pub(super) const fn cycle_room(&self, tail: Position) -> u64 {

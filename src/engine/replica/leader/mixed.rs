@@ -10,7 +10,7 @@ use crate::clients::{Clients, Ingress};
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::frame::run::mixed::Mixer;
-use quorate_base::types::{ClientSequence, Timestamp};
+use quorate_base::types::{ClientSequence, Sequence, Timestamp};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_transport::channel::message::{RequestHeader, RequestKind};
@@ -28,11 +28,14 @@ pub(crate) struct Allowance {
     command_bytes_max: usize,
     /// The leader's clock, which checks deadlines.
     time: Timestamp,
+    /// The entry before the run, if admission must book its commands.
+    books_after: Option<Sequence>,
 }
 
 impl Allowance {
     /// Adds a request of the channel with this `ingress` to the run, if it may join. `applied` is
-    /// the last applied command of its session, unless that is closed.
+    /// the last applied command of its session, unless that is closed. `book` gets a command
+    /// that admission must book, and the entry before it.
     #[inline(always)]
     pub(crate) fn offer(
         &self,
@@ -41,6 +44,7 @@ impl Allowance {
         ingress: &mut Ingress,
         request: &RequestHeader,
         payload: Parts<'_>,
+        book: impl FnOnce(&[u8], Sequence),
     ) -> Offer {
         let Some(applied) = applied else { return Offer::Declined };
         let (appended, bytes) = (ingress.appended.max(applied).0, payload.len());
@@ -60,8 +64,12 @@ impl Allowance {
             client_sequence: request.client_sequence,
             received_through: request.received_through,
         };
+        let earlier = mixer.count() as u64;
         let Some(place) = mixer.push(&prefix, bytes) else { return Offer::Declined };
         payload.copy_to(place);
+        if let Some(before) = self.books_after {
+            book(place, Sequence(before.0 + earlier));
+        }
         ingress.answered.get_or_insert(ClientSequence(appended));
         ingress.appended = request.client_sequence();
         // The next command probably has the same size.
@@ -73,16 +81,21 @@ impl Allowance {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// What a mixed run may hold now, or `None` if none may begin.
     pub(crate) fn mixing_allowance(&self, now: Now) -> Option<Allowance> {
-        let commands = self.open_event_room().min(self.room_without_turn());
+        let admission = &self.as_leader.admission;
+        let tail = self.log.tail().sequence;
+        let commands =
+            self.as_leader.event_room.open_commands(tail).min(admission.open_commands(tail));
         let may_begin = self.clients.pack_runs
             && commands > 0
             && self.work.cycle_room(self.log.tail().position) > 0
             && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
         may_begin.then(|| Allowance {
             commands,
-            pipeline_depth: self.as_leader.turns.mixed_depth(self.pipeline_depth()),
+            // A deeper pipeline takes the usual path, on which its own slow start applies.
+            pipeline_depth: self.pipeline_depth().min(admission.open_depth()),
             command_bytes_max: self.settings.command_bytes_max,
             time: now.time,
+            books_after: admission.is_active().then_some(tail),
         })
     }
 
@@ -116,7 +129,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let offer = front.map_or(Offer::Declined, |message| {
                 let (ingress, request) = (&mut ingress[channel.0 as usize], message.request());
                 let applied = self.state.sessions().info(ingress.session).map(|info| info.last);
-                allowance.offer(&mut mixer, applied, ingress, &request, message.payload)
+                let book = |command: &[u8], before| {
+                    self.as_leader.admission.on_mixed(
+                        channel,
+                        self.state.service(),
+                        command,
+                        before,
+                    );
+                };
+                allowance.offer(&mut mixer, applied, ingress, &request, message.payload, book)
             });
             if offer == Offer::Declined {
                 if mixer.count() == 0 {
@@ -138,7 +159,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let time = self.cluster_time(now);
         self.log.append_mixed(self.fence.term, time, further, payload_bytes);
         self.stages.frames_joined(before, &self.log, now.at, &self.shared);
-        self.note_sent();
+        self.as_leader.event_room.note_sent(self.log.tail().sequence);
         usize::from(further) + 1
     }
 }

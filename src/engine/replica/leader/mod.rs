@@ -16,21 +16,18 @@ mod admission;
 pub(super) mod cluster_stop;
 mod deadlines;
 mod effects;
-mod entry_cost;
 mod event_room;
 mod event_shares;
 mod held_calls;
 pub(crate) mod held_commands;
 mod intake;
-mod kinds;
 mod mixed;
 mod packed;
 pub(crate) mod paths;
 pub mod quorum;
 mod requests;
 mod session_ends;
-mod slow_start;
-mod time_shares;
+mod singles;
 mod turns;
 pub(super) mod unapplied;
 mod waiting;
@@ -38,13 +35,13 @@ mod waiting;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64};
 
+use self::admission::Admission;
 use self::cluster_stop::{Closing, EarlyStop};
 use self::effects::Outgoing;
 use self::event_room::EventRoom;
 use self::intake::Intake;
 use self::paths::Paths;
 use self::quorum::{LeaderSide, Progress};
-use self::turns::Turns;
 use super::cluster::members::pace;
 use super::core::{Core, Deadlines, Now, Work};
 use super::counters::share_follower;
@@ -58,7 +55,7 @@ use quorate_base::frame::payload::{GroupSetting, TermStart};
 use quorate_base::link::{CoreEvent, CoreToControl, Durability, DurabilityLevel, Stage};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{
-    Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tail, Timestamp,
+    Commit, Incarnation, Leadership, Nanos, NodeId, Position, Sequence, Tail, Timestamp,
 };
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::{Role, Service};
@@ -84,9 +81,9 @@ const UNSYNCED_WINDOWS_MAX: u64 = 2;
 pub(super) struct LeaderPart {
     pub(super) sender: Sender,
     pub(crate) paths: Paths,
-    outgoing: Outgoing,
+    pub(super) outgoing: Outgoing,
     event_room: EventRoom,
-    pub(super) turns: Turns,
+    pub(super) admission: Admission,
     holds: Holds,
     /// The next term start must say that committed entries may be lost.
     pub(super) may_lack_committed: bool,
@@ -99,9 +96,18 @@ impl LeaderPart {
             paths: Paths::new(settings, network.path_options()),
             outgoing: Outgoing::default(),
             event_room: EventRoom::new(settings.lanes_max),
-            turns: Turns::new(settings.lanes_max, settings.mutants),
+            admission: Admission::new(settings.lanes_max, settings.mutants),
             holds: Holds::new(settings.lanes_max + 1),
             may_lack_committed: false,
+        }
+    }
+
+    /// Notes that `count` admitted commands of a channel now end the log at `tail`.
+    #[inline(always)]
+    fn note_commands(&mut self, channel: ChannelIndex, count: u64, tail: Sequence) {
+        self.event_room.note_sent(tail);
+        if self.admission.is_active() {
+            self.admission.on_appended(channel, count, tail);
         }
     }
 }
@@ -216,6 +222,15 @@ impl Leading {
     }
 }
 
+impl Work {
+    /// Notes that a datagram has carried a leader's commit position.
+    fn note_commit_sent(&mut self) {
+        if let Self::Leader(leading) = self {
+            leading.commit_due = None;
+        }
+    }
+}
+
 /// Creates the sender of the replication stream. It is reused in every term.
 fn sender(settings: &CoreSettings, start: Position) -> Sender {
     let others = settings.peers.len() - 1;
@@ -280,9 +295,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             subscribed_until: Nanos(0),
         });
         self.publish_role();
-        self.restart_paths(now);
-        self.note_sent();
-        self.as_leader.turns.reset();
+        self.as_leader.paths.restart(now.at, &self.settings, self.shared.words());
+        self.as_leader.event_room.note_sent(tail.sequence);
+        self.as_leader.admission.reset();
         self.update_event_room(now);
         self.open_term(now);
     }
@@ -422,7 +437,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Transmit::Fresh { from, to } => {
                     self.send_range(now, Destination::Members, from, to, 0);
                     self.stages.reached(Stage::Sent, to, &self.shared);
-                    self.advertised_commit();
+                    self.work.note_commit_sent();
                 }
                 Transmit::Repair { to_receiver, from, to } => {
                     let destination = match to_receiver {
@@ -443,7 +458,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.send_heartbeat(now, self.as_leader.sender.next());
         }
         if now.at >= self.as_leader.paths.deadline() {
-            self.probe_paths(now);
+            let header = self.heartbeat(now, self.as_leader.sender.next());
+            let words = self.shared.words();
+            self.as_leader.paths.probe(now.at, header, &mut self.network, &self.settings, words);
         }
         sent
     }
@@ -463,19 +480,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn send_heartbeat(&mut self, now: Now, tail: Position) {
         let header = self.heartbeat(now, tail);
         self.as_leader.paths.send(&mut self.network, Destination::Members, &header, &[]);
-        self.advertised_commit();
+        self.work.note_commit_sent();
     }
 
     /// Makes a leader send a heartbeat at `at`, unless data goes out first.
     pub(super) fn send_heartbeat_at(&mut self, at: Nanos) {
         if let Work::Leader(leading) = &mut self.work {
             leading.commit_due = Some(at);
-        }
-    }
-
-    fn advertised_commit(&mut self) {
-        if let Work::Leader(leading) = &mut self.work {
-            leading.commit_due = None;
         }
     }
 
@@ -544,7 +555,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             leading.subscribed_until = now.at.plus(self.settings.leader_timeout_ns);
         }
         share_follower(&self.shared, now, peer, status, header.position());
-        self.on_path_status(now, peer, status);
+        let node = self.settings.peers[peer].node;
+        if self.as_leader.paths.on_status(now.at, node, status, self.log.hot_base(), &self.settings)
+        {
+            self.as_leader.paths.plan(&self.settings, self.shared.words());
+        }
         let Work::Leader(leading) = &mut self.work else { return };
         leading.rejoins[peer] = match leading.rejoins[peer] {
             // An observer has no vote to regain, unless it is about to be promoted.
@@ -561,7 +576,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if flags & STATUS_ENTERING != 0 {
             return;
         }
-        self.peer_settles(peer, progress.durable, header.commit());
+        self.work.peer_settles(peer, progress.durable, header.commit());
         let other = self.settings.other_index(peer);
         // A follower that caught up from this node's files may be ahead of the stream.
         self.as_leader.sender.skip_to(progress.verified);
@@ -575,7 +590,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters.naks_received += 1;
             let other = self.settings.other_index(peer);
             if !self.as_leader.sender.suppresses_first(now.at, other, ranges) {
-                self.on_path_nak(now, peer, ranges);
+                let node = self.settings.peers[peer].node;
+                self.as_leader.paths.on_nak(now.at, node, ranges, self.log.hot_base());
             }
             let outcome = self.as_leader.sender.on_nak(now.at, other, ranges);
             if outcome.gone {
@@ -714,7 +730,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(peer) = peer.filter(|_| !leading.over) else { return };
         let bytes = tail.0.saturating_sub(leading.others[peer].verified.0);
         if bytes > window {
-            self.cancel_drain();
+            self.as_leader.outgoing.cancel_drain();
             return self.notifier.send(CoreToControl::HandOver { to, behind: Some(bytes) });
         }
         if !self.drain_events(now) {
@@ -726,7 +742,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Cancels a leadership transfer or a cluster stop, and accepts commands again.
     pub(super) fn resume_leading(&mut self) {
-        self.cancel_drain();
+        self.as_leader.outgoing.cancel_drain();
         if let Work::Leader(leading) = &mut self.work {
             (leading.transfer_target, leading.closing, leading.early_stop) = (None, None, None);
         }

@@ -8,6 +8,7 @@
 use zerocopy::IntoBytes;
 
 use super::requests::NotAppended;
+use super::singles::{Single, push_singles};
 use crate::clients::Clients;
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
@@ -76,7 +77,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             assert!(count > 0 && start + count <= last + 1, "they are all from this request");
             assert!(!self.clients.ingress[channel.0 as usize].closing, "none follows the close");
         }
-        self.note_sent();
+        self.as_leader.note_commands(channel, count, self.log.tail().sequence);
         if start + count > last {
             self.consume_request(now, channel);
         } else {
@@ -145,32 +146,31 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         room: u64,
     ) -> Result<u64, NotAppended> {
         let known = start - request.client_sequence.get();
-        let commands = self.clients.packed(channel, &self.network.lent(), request, known);
+        let mut commands = self.clients.packed(channel, &self.network.lent(), request, known);
         let first_bytes = COMMAND_PREFIX_BYTES + commands.clone().next().map_or(0, |it| it.len());
         let session = self.clients.ingress[channel.0 as usize].session.0.into();
         let received_through = request.received_through;
-        let (before, time) = (self.log.tail(), self.cluster_time(now));
-        let mut next = start;
-        let appended = self.log.append_burst(self.fence.term, time, first_bytes, |frames| {
-            for command in commands.take(room as usize) {
-                let prefix =
-                    CommandPrefix { session, client_sequence: next.into(), received_through };
-                let length = COMMAND_PREFIX_BYTES + command.len();
-                let write = |payload: &mut [u8]| {
-                    let (front, rest) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
-                    front.copy_from_slice(prefix.as_bytes());
-                    command.copy_to(rest);
-                };
-                if !frames.push(Kind::Command, length, write) {
-                    break;
-                }
-                next += 1;
-            }
+        let before = self.log.tail();
+        let time = self.cluster_time(now);
+        let mut count = 0;
+        let appended = self.log.append_burst(self.fence.term, time, first_bytes, |burst| {
+            let pushed = push_singles(
+                burst,
+                room,
+                u64::MAX,
+                #[inline(always)]
+                |earlier| {
+                    let client_sequence = (start + earlier).into();
+                    let prefix = CommandPrefix { session, client_sequence, received_through };
+                    Some(Single { kind: Kind::Command, prefix, command: commands.next()?, span: 0 })
+                },
+            );
+            count = pushed.count;
         });
         appended.map_err(|_| self.no_room())?;
         self.stages.frames_joined(before, &self.log, now.at, &self.shared);
-        self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
-        Ok(next - start)
+        self.clients.ingress[channel.0 as usize].appended = ClientSequence(start + count - 1);
+        Ok(count)
     }
 }
 

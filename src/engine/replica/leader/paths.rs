@@ -5,10 +5,11 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::core::{Core, Now, Work};
+use crate::core::{Core, Work};
 use crate::settings::CoreSettings;
 use quorate_base::frame::levels::Capability;
 use quorate_base::limits::NODES_MAX;
+use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -90,20 +91,20 @@ impl Paths {
             dropping_since: None,
             is_outside: false,
         };
-        let (interval_ns, never) = (settings.resting_heartbeat_ns(), Nanos(u64::MAX));
+        let interval_ns = settings.resting_heartbeat_ns();
         let members = [path; NODES_MAX];
         Self {
             options,
             interval_ns,
             members,
             plan: None,
-            probe_at: never,
+            probe_at: Nanos(u64::MAX),
             mtu_probe_at: Nanos(0),
             slow_at_aegis: 0,
         }
     }
 
-    /// When [`Core::probe_paths`] has work.
+    /// When [`Self::probe`] has work.
     pub(crate) const fn deadline(&self) -> Nanos {
         self.probe_at
     }
@@ -111,43 +112,32 @@ impl Paths {
     fn path(&mut self, node: NodeId) -> &mut Path {
         &mut self.members[usize::from(node.0) % NODES_MAX]
     }
-}
 
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Starts a term with unicast to every member. Datagram sizes are kept.
-    pub(super) fn restart_paths(&mut self, now: Now) {
-        for path in &mut self.as_leader.paths.members {
-            (path.multicast, path.echo, path.silent) = (MulticastTrust::default(), now.at, false);
+    pub(super) fn restart(&mut self, now: Nanos, settings: &CoreSettings, words: &SharedWords) {
+        for path in &mut self.members {
+            path.multicast = MulticastTrust::default();
+            path.echo = now;
+            path.silent = false;
             path.dropping_since = None;
             path.is_outside = false;
             path.mtu.restart();
         }
-        self.as_leader.paths.probe_at =
-            self.as_leader.paths.options.map_or(Nanos(u64::MAX), |_| now.at);
-        self.plan_paths();
-    }
-
-    /// Follows a change of the member list.
-    pub(crate) fn relist_paths(&mut self) {
-        let listed = self.settings.peers.iter().fold(0, |bits, peer| bits | bit(peer.node));
-        self.as_leader.paths.slow_at_aegis &= listed;
-        if matches!(self.work, Work::Leader(_)) {
-            self.publish_role();
-            self.plan_paths();
-        }
+        self.probe_at = self.options.map_or(Nanos(u64::MAX), |_| now);
+        self.plan(settings, words);
     }
 
     /// Recomputes the plan, and publishes each member's transport.
-    fn plan_paths(&mut self) {
-        let Some(options) = self.as_leader.paths.options else { return };
-        let (words, own) = (self.shared.words(), self.settings.identity.node);
+    pub(super) fn plan(&mut self, settings: &CoreSettings, words: &SharedWords) {
+        let Some(options) = self.options else { return };
+        let own = settings.identity.node;
         let mut plan =
             Plan { group: None, unicast: [own; NODES_MAX], full: 0, full_bytes: 0, count: 0 };
         let mut is_adapted = false;
-        let rows = words.followers.iter().zip(&self.settings.peers);
+        let rows = words.followers.iter().zip(&settings.peers);
         for (row, peer) in rows.filter(|(_, peer)| peer.node != own) {
-            let path = self.as_leader.paths.path(peer.node);
-            let multicast = self.settings.multicast || path.multicast.is_trusted();
+            let path = self.path(peer.node);
+            let multicast = settings.multicast || path.multicast.is_trusted();
             // A probe says nothing about the group's path, and unicast repairs would hide the losses.
             let most = if multicast { options.datagram_bytes } else { usize::MAX };
             let bytes = path.mtu.datagram_bytes().min(most);
@@ -159,7 +149,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             } else if !path.silent && !path.is_outside {
                 plan.unicast[plan.count] = peer.node;
                 if bytes > plan.full_bytes {
-                    (plan.full, plan.full_bytes) = (0, bytes);
+                    plan.full = 0;
+                    plan.full_bytes = bytes;
                 }
                 if bytes == plan.full_bytes {
                     plan.unicast.swap(plan.full, plan.count);
@@ -168,124 +159,131 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 plan.count += 1;
             }
         }
-        self.as_leader.paths.plan = (is_adapted || options.optional_multicast).then_some(plan);
+        self.plan = (is_adapted || options.optional_multicast).then_some(plan);
     }
 
-    /// A data or heartbeat header's flags that depend on the transport.
-    pub(super) fn transport_flags(&self) -> u8 {
-        let nak_flag = if self.settings.multicast { 0 } else { FLAG_NAK_UNICAST };
-        let all_offer_aegis = self.as_leader.paths.slow_at_aegis == 0;
-        nak_flag | mac_flag(self.state.feature_level(), &self.network, all_offer_aegis)
-    }
-
-    /// Sends the probes that are due, and notices silent members.
+    /// Sends the probes that are due, as copies of the heartbeat `header`, and notices silent members.
     #[cold]
-    pub(super) fn probe_paths(&mut self, now: Now) {
-        let Some(options) = self.as_leader.paths.options else { return };
-        let (own, interval_ns) = (self.settings.identity.node, self.as_leader.paths.interval_ns);
-        let probes_mtu = now.at >= self.as_leader.paths.mtu_probe_at;
+    pub(super) fn probe(
+        &mut self,
+        now: Nanos,
+        header: DatagramHeader,
+        network: &mut impl Network,
+        settings: &CoreSettings,
+        words: &SharedWords,
+    ) {
+        let Some(options) = self.options else { return };
+        let own = settings.identity.node;
+        let interval_ns = self.interval_ns;
+        let probes_mtu = now >= self.mtu_probe_at;
         if probes_mtu {
-            self.as_leader.paths.mtu_probe_at = now.at.plus(PROBE_INTERVAL_NS);
+            self.mtu_probe_at = now.plus(PROBE_INTERVAL_NS);
         }
-        let header = self.heartbeat(now, self.as_leader.sender.next());
-        let (mut probed, mut count, mut wait_ns) = ([own; NODES_MAX], 0, interval_ns);
-        let others = self.settings.peers.iter().map(|peer| peer.node).filter(|node| *node != own);
+        let mut probed = [own; NODES_MAX];
+        let mut count = 0;
+        let mut wait_ns = interval_ns;
+        let others = settings.peers.iter().map(|peer| peer.node).filter(|node| *node != own);
         for node in others.take(NODES_MAX) {
-            let path = self.as_leader.paths.path(node);
-            let quiet_ns = now.at.since(path.echo);
-            path.silent = options.optional_multicast && quiet_ns > self.settings.leader_timeout_ns;
+            let path = self.path(node);
+            let quiet_ns = now.since(path.echo);
+            path.silent = options.optional_multicast && quiet_ns > settings.leader_timeout_ns;
             // Under load there are no other heartbeats, and all of the data may be too large.
             let starved = quiet_ns > 2 * interval_ns || path.is_outside;
-            if (options.optional_multicast && path.multicast.needs_probe(now.at, interval_ns))
+            if (options.optional_multicast && path.multicast.needs_probe(now, interval_ns))
                 || starved
             {
                 probed[count] = node;
                 count += 1;
                 if path.multicast.is_trusted() && !path.silent {
-                    wait_ns = self.settings.heartbeat_ns;
+                    wait_ns = settings.heartbeat_ns;
                 }
             }
-            let is_unicast = !self.settings.multicast && !path.multicast.is_trusted();
+            let is_unicast = !settings.multicast && !path.multicast.is_trusted();
             let of_path = options.with_jumbo(options.has_jumbo && is_unicast);
             if probes_mtu && let Some(size) = path.mtu.probe(of_path) {
                 let probe = DatagramHeader { flags: header.flags | FLAG_MTU_PROBE, ..header };
-                let body = self.network.body_bytes(0) + (size - options.datagram_bytes);
+                let body = network.body_bytes(0) + (size - options.datagram_bytes);
                 let to = Recipients::Destination(Destination::Node(node));
-                self.network.send_on_path(
-                    (to, size),
-                    &probe,
-                    &[],
-                    &PADDING[..body.min(PADDING.len())],
-                );
+                network.send_on_path((to, size), &probe, &[], &PADDING[..body.min(PADDING.len())]);
             }
         }
-        self.as_leader.paths.probe_at = now.at.plus(wait_ns);
+        self.probe_at = now.plus(wait_ns);
         let full = options.datagram_bytes;
         if count > 0 && options.optional_multicast {
             let probe = DatagramHeader { flags: header.flags | FLAG_MULTICAST, ..header };
-            self.network.send_on_path((Recipients::Group, full), &probe, &[], &[]);
+            network.send_on_path((Recipients::Group, full), &probe, &[], &[]);
         }
         if count > 0 {
             // With forced multicast, a unicast heartbeat would hide that the log does not arrive.
-            let to = if self.settings.multicast {
+            let to = if settings.multicast {
                 Recipients::Group
             } else {
                 Recipients::Nodes(&probed[..count])
             };
-            self.network.send_on_path((to, full), &header, &[], &[]);
+            network.send_on_path((to, full), &header, &[], &[]);
         }
-        self.plan_paths();
+        self.plan(settings, words);
     }
 
-    /// Takes what a member's status says about the path to it.
-    pub(super) fn on_path_status(&mut self, now: Now, peer: usize, status: &StatusBody) {
-        let member = bit(self.settings.peers[peer].node);
+    /// Takes what a member's status says about the path to it. Returns whether a new plan is needed.
+    pub(super) fn on_status(
+        &mut self,
+        now: Nanos,
+        node: NodeId,
+        status: &StatusBody,
+        hot_base: Position,
+        settings: &CoreSettings,
+    ) -> bool {
+        let member = bit(node);
         let is_slow = status.flags.get() & STATUS_OFFERS_AEGIS == 0;
-        self.as_leader.paths.slow_at_aegis &= !member;
-        self.as_leader.paths.slow_at_aegis |= if is_slow { member } else { 0 };
-        let Some(options) = self.as_leader.paths.options else { return };
-        let (echo, interval_ns) = (Nanos(status.echo.get()), self.as_leader.paths.interval_ns);
-        let path = self.as_leader.paths.path(self.settings.peers[peer].node);
+        self.slow_at_aegis &= !member;
+        self.slow_at_aegis |= if is_slow { member } else { 0 };
+        let Some(options) = self.options else { return false };
+        let echo = Nanos(status.echo.get());
+        let interval_ns = self.interval_ns;
+        let path = self.path(node);
         let returns = path.silent && echo > path.echo;
         path.echo = path.echo.max(echo);
         path.silent &= !returns;
-        if path.received < self.log.hot_base() {
+        if path.received < hot_base {
             // Only a catch-up can fill that gap, which says nothing about the datagrams.
             path.mtu.abandon_gap();
         }
         path.received = Position(status.received.get());
         let mut changed = returns | path.mtu.on_status(path.received, echo);
         let drops = status.flags.get() & (STATUS_ENTERING | STATUS_OVERRUN) != 0;
-        path.dropping_since = path.dropping_since.or(Some(now.at)).filter(|_| drops);
-        let has_lasted = |since| now.at.since(since) > self.settings.leader_timeout_ns;
+        path.dropping_since = path.dropping_since.or(Some(now)).filter(|_| drops);
+        let has_lasted = |since| now.since(since) > settings.leader_timeout_ns;
         let is_outside = path.dropping_since.is_some_and(has_lasted);
         changed |= core::mem::replace(&mut path.is_outside, is_outside) != is_outside;
         if options.optional_multicast {
-            changed |= path.multicast.on_status(now.at, status.reserved.get(), echo, interval_ns);
+            changed |= path.multicast.on_status(now, status.reserved.get(), echo, interval_ns);
         }
         if status.flags.get() & STATUS_MTU_PROBED != 0 {
             path.mtu.on_probed();
             // The next size need not wait.
-            self.as_leader.paths.mtu_probe_at = now.at;
+            self.mtu_probe_at = now;
             changed = true;
         }
-        if changed {
-            self.plan_paths();
-        }
+        changed
     }
 
     /// Takes what a member's NAK says about the path to it.
-    pub(super) fn on_path_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
-        let path = self.as_leader.paths.path(self.settings.peers[peer].node);
-        if path.received < self.log.hot_base() {
+    pub(super) fn on_nak(
+        &mut self,
+        now: Nanos,
+        node: NodeId,
+        ranges: &[NakRange],
+        hot_base: Position,
+    ) {
+        let path = self.path(node);
+        if path.received < hot_base {
             // No repair is sent for these bytes, so none is lost.
             return path.mtu.abandon_gap();
         }
-        path.mtu.on_nak(now.at, path.received, ranges);
+        path.mtu.on_nak(now, path.received, ranges);
     }
-}
 
-impl Paths {
     /// Sends bytes of the log, or a heartbeat, on the paths that reach `to`.
     #[inline]
     pub(crate) fn send(
@@ -328,5 +326,24 @@ impl Paths {
             let to = Recipients::Destination(Destination::Node(*node));
             network.send_on_path((to, self.path(*node).mtu.datagram_bytes()), header, &[], bytes);
         }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Follows a change of the member list.
+    pub(crate) fn relist_paths(&mut self) {
+        let listed = self.settings.peers.iter().fold(0, |bits, peer| bits | bit(peer.node));
+        self.as_leader.paths.slow_at_aegis &= listed;
+        if matches!(self.work, Work::Leader(_)) {
+            self.publish_role();
+            self.as_leader.paths.plan(&self.settings, self.shared.words());
+        }
+    }
+
+    /// A data or heartbeat header's flags that depend on the transport.
+    pub(super) fn transport_flags(&self) -> u8 {
+        let nak_flag = if self.settings.multicast { 0 } else { FLAG_NAK_UNICAST };
+        let all_offer_aegis = self.as_leader.paths.slow_at_aegis == 0;
+        nak_flag | mac_flag(self.state.feature_level(), &self.network, all_offer_aegis)
     }
 }

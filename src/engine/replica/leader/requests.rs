@@ -5,6 +5,20 @@
 //! command is a burst of one. Each gets a frame, unless the client has packed them: see `packed.rs`.
 //! Those of a gateway's sessions share frames too: see `mixed.rs`.
 //!
+//! # Why a command is not appended
+//!
+//! [`Core::admit`] makes the checks after the first, in this order.
+//!
+//! | Condition | The command | Rule |
+//! |---|---|---|
+//! | The log grows faster than the intake limit | waits, with all other requests | `intake.rs` |
+//! | It is in the log already | is dropped | |
+//! | It skips a number, is too long, or finds no quorum | is refused | |
+//! | Its session has the pipeline depth in the log | is refused | |
+//! | It has missed its deadline | expires | `deadlines.rs` |
+//! | Its session has no room in the queue of events | waits | `event_room.rs` |
+//! | The service is slow, and the log has enough work | waits | `admission/mod.rs` |
+//!
 //! # Invariants
 //!
 //! * A session's commands are appended in the order of their numbers, without gaps.
@@ -12,9 +26,10 @@
 //! * No command follows its session's close.
 //! * No command of a replaced client follows the record of the takeover: see `clients/holders.rs`.
 
-use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
+use super::admission::Wait;
+use super::singles::{Pushed, Single, push_singles};
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::payload::CommandPrefix;
@@ -34,7 +49,8 @@ const REQUESTS_MAX: usize = 4096;
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes requests from the ready channels in turn. Returns their number.
     pub(crate) fn take_requests(&mut self, now: Now) -> usize {
-        let mut requests = if self.as_leader.turns.is_active() { self.take_turns(now) } else { 0 };
+        let mut requests =
+            if self.as_leader.admission.is_active() { self.take_turns(now) } else { 0 };
         for _ in 0..BURSTS_MAX {
             let Some(channel) = self.clients.channels.next_ready() else { break };
             let Some(taken) = self.take_front(now, channel) else {
@@ -157,8 +173,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     return Some(1);
                 }
             }
-            NotAppended::AwaitsTurn => {
-                self.await_turn(now, channel);
+            NotAppended::AwaitsTurn(why) => {
+                self.await_turn(now, channel, why);
                 return Some(1);
             }
             NotAppended::Refused(why) => {
@@ -210,22 +226,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at)) {
             return Err(NotAppended::Refused(AnswerKind::NoQuorum));
         }
-        match self.pipeline_depth().saturating_sub(appended.0 - info.last.0) {
-            0 => {
-                self.counters.back_pressure += 1;
+        let room = self.pipeline_depth().saturating_sub(appended.0 - info.last.0);
+        if room == 0 {
+            self.counters.back_pressure += 1;
+            return Err(NotAppended::Refused(AnswerKind::BackPressure));
+        }
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
+        if ingress.is_late(self.state.sessions(), now.time) {
+            return Err(NotAppended::Late(room as u16));
+        }
+        let events = &self.as_leader.event_room;
+        match room.min(events.commands(self.log.tail().sequence, ingress, &self.state)) {
+            0 if events.would_crowd_out(&self.clients) => {
                 Err(NotAppended::Refused(AnswerKind::BackPressure))
             }
-            room if self.is_late(now, channel) => Err(NotAppended::Late(room as u16)),
-            room => match room.min(self.event_room(channel)) {
-                0 if self.waiting_would_crowd_out() => {
-                    Err(NotAppended::Refused(AnswerKind::BackPressure))
-                }
-                0 => Err(NotAppended::AwaitsEvents),
-                room if self.as_leader.turns.is_active() => {
-                    self.admit_in_turn(channel, command, room)
-                }
-                room => Ok(room),
-            },
+            0 => Err(NotAppended::AwaitsEvents),
+            room if self.as_leader.admission.is_active() => {
+                self.ask_admission(channel, command, room)
+            }
+            room => Ok(room),
         }
     }
 
@@ -242,50 +261,52 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         // An entry whose latency is sampled ends its burst.
         let room = room.min(self.stages.until_next(self.log.tail().sequence) as u64);
         let session = U64::new(self.clients.ingress[channel.0 as usize].session.0);
-        let (start, longest) = (first.client_sequence.get(), self.settings.command_bytes_max);
-        let (mut next, end, mut bytes) = (start, start + room, 0);
+        let start = first.client_sequence.get();
+        let longest = self.settings.command_bytes_max;
         let bytes_max = self.work.cycle_room(self.log.tail().position);
         let time = self.cluster_time(now);
-        let messages = self.clients.channels.messages(channel, &self.network.lent());
+        let mut messages = self.clients.channels.messages(channel, &self.network.lent());
         let first_bytes = COMMAND_PREFIX_BYTES + payload_bytes(first);
+        let mut pushed = Pushed::default();
         let appended = self.log.append_burst(self.fence.term, time, first_bytes, |burst| {
-            for message in messages {
-                let (span, length) = (message.span(), message.payload.len());
-                let RequestHeader { kind, client_sequence, received_through, .. } =
-                    message.request();
-                let kind = match RequestKind::from_u8(kind) {
-                    Some(RequestKind::Command) => Kind::Command,
-                    Some(RequestKind::Batch) => Kind::CommandBatch,
-                    _ => break,
-                };
-                let follows = client_sequence.get() == next
-                    && received_through.get() < next
-                    && length <= longest;
-                let prefix = CommandPrefix { session, client_sequence, received_through };
-                let write = |payload: &mut [u8]| {
-                    let (front, command) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
-                    front.copy_from_slice(prefix.as_bytes());
-                    message.payload.copy_to(command);
-                };
-                if !(follows || next == start)
-                    || !burst.push(kind, COMMAND_PREFIX_BYTES + length, write)
-                {
-                    break;
-                }
-                (next, bytes) = (next + 1, bytes + span);
-                if next == end || bytes >= bytes_max {
-                    break;
-                }
-            }
+            pushed = push_singles(
+                burst,
+                room,
+                bytes_max,
+                #[inline(always)]
+                |earlier| {
+                    let message = messages.next()?;
+                    let RequestHeader { kind, client_sequence, received_through, .. } =
+                        message.request();
+                    let kind = match RequestKind::from_u8(kind) {
+                        Some(RequestKind::Command) => Kind::Command,
+                        Some(RequestKind::Batch) => Kind::CommandBatch,
+                        _ => return None,
+                    };
+                    let next = start + earlier;
+                    let follows = client_sequence.get() == next
+                        && received_through.get() < next
+                        && message.payload.len() <= longest;
+                    let prefix = CommandPrefix { session, client_sequence, received_through };
+                    let span = message.span();
+                    (follows || earlier == 0).then_some(Single {
+                        kind,
+                        prefix,
+                        command: message.payload,
+                        span,
+                    })
+                },
+            );
         });
         if appended.is_err() {
             return Err(self.no_room());
         }
         self.stages.joined(self.log.tail(), now.at, &self.shared);
-        self.note_sent();
-        self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
-        self.clients.channels.consume_burst(now.at, channel, &self.network.lent(), bytes);
-        Ok((next - start) as usize)
+        self.as_leader.note_commands(channel, pushed.count, self.log.tail().sequence);
+        self.clients.ingress[channel.0 as usize].appended =
+            ClientSequence(start + pushed.count - 1);
+        self.clients.channels.consume_burst(now.at, channel, &self.network.lent(), pushed.span);
+        Ok(pushed.count as usize)
     }
 
     /// The refusal of a command for which the log has no room.
@@ -309,8 +330,8 @@ pub(super) enum NotAppended {
     Closing,
     /// It stays in its channel until the queue of service events has room for its sender.
     AwaitsEvents,
-    /// It stays in its channel until its session has a [turn](super::turns).
-    AwaitsTurn,
+    /// It stays in its channel until its session has a [turn](super::admission).
+    AwaitsTurn(Wait),
     /// It follows a command that was [dropped](super::held_commands).
     Dropped,
     /// It has missed its deadline. Its session may have this many more unapplied commands.

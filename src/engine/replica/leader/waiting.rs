@@ -1,5 +1,7 @@
 //! Channels whose commands the leader leaves unread, and how long they have waited.
 
+use super::LeaderPart;
+use crate::clients::Clients;
 use crate::core::{Core, Now, Work};
 use crate::waits::{Cause, Hold};
 use quorate_base::types::{Nanos, SessionId};
@@ -23,7 +25,7 @@ pub(super) fn place_of(channel: ChannelIndex) -> usize {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Notes that the channel's commands have waited until now, or begin to.
     pub(super) fn note_unread(&mut self, now: Now, channel: ChannelIndex, cause: Cause) {
-        let was_held = self.is_held(channel);
+        let was_held = self.as_leader.is_held(&self.clients, channel);
         let ingress = &mut self.clients.ingress[channel.0 as usize];
         ingress.unread_end = self.clients.channels.end(channel).receiver().received().0;
         let session = ingress.session;
@@ -41,15 +43,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             since: now,
             until: now,
         }
-    }
-
-    fn is_held(&self, channel: ChannelIndex) -> bool {
-        let ingress = &self.clients.ingress[channel.0 as usize];
-        if ingress.held.are_dropped() {
-            return self.as_leader.event_room.waiting.contains(channel, ingress.session);
-        }
-        let end = self.clients.channels.end(channel);
-        end.consumed() < ingress.unread_end && end.has_message()
     }
 
     /// Call it between duty cycles. `accept` gets each hold that has ended or grown, with the number
@@ -76,24 +69,40 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 timers_wait
             } else {
                 let channel = self.clients.channels.find(hold.session);
-                leads && channel.is_some_and(|it| place_of(it) == place && self.is_held(it))
+                leads
+                    && channel.is_some_and(|it| {
+                        place_of(it) == place && self.as_leader.is_held(&self.clients, it)
+                    })
             };
             self.as_leader.holds.review(now, is_held);
         }
     }
+}
 
+impl LeaderPart {
+    fn is_held(&self, clients: &Clients, channel: ChannelIndex) -> bool {
+        let ingress = &clients.ingress[channel.0 as usize];
+        if ingress.held.are_dropped() {
+            return self.event_room.waiting.contains(channel, ingress.session);
+        }
+        let end = clients.channels.end(channel);
+        end.consumed() < ingress.unread_end && end.has_message()
+    }
+}
+
+impl Clients {
     /// Waiting commands occupy memory that all channels share.
-    pub(super) fn is_short_of_input_memory(&self) -> bool {
-        let [input, _] = self.clients.channels.pools();
+    pub(crate) fn is_short_of_input_memory(&self) -> bool {
+        let [input, _] = self.channels.pools();
         input.free_count() < input.chunk_count() / 2
     }
 
-    pub(super) fn reassure(&mut self, now: Now, channel: ChannelIndex) {
-        let index = channel.0 as usize;
-        if now.at.since(self.clients.ingress[index].reassured_at) >= REASSURE_NS {
-            self.clients.ingress[index].reassured_at = now.at;
+    pub(crate) fn reassure(&mut self, now: Nanos, channel: ChannelIndex) {
+        let ingress = &mut self.ingress[channel.0 as usize];
+        if now.since(ingress.reassured_at) >= REASSURE_NS {
+            ingress.reassured_at = now;
             // A client without room for it has other answers to receive.
-            let _ = self.clients.channels.answer(channel, AnswerHeader::still_waiting(), &[]);
+            let _ = self.channels.answer(channel, AnswerHeader::still_waiting(), &[]);
         }
     }
 }

@@ -77,7 +77,8 @@ impl<'p> Parts<'p> {
     }
     /// The first `length` bytes, which must not exceed the remaining length.
     #[inline(always)]
-    pub(super) fn truncated(&self, length: usize) -> Self {
+    #[must_use]
+    pub fn truncated(&self, length: usize) -> Self {
         let front = &self.front[..length.min(self.front.len())];
         Self { front, later: length - front.len(), ..*self }
     }

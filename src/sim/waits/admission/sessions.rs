@@ -13,6 +13,8 @@ use quorate_client::ClientState;
 pub(super) const CHEAP_US: u64 = 1;
 /// The count of a load that lasts until it is replaced.
 pub(super) const ENDLESS: u64 = u64::MAX;
+/// The kinds below this one stand for costs.
+const FIRST_GROUP_KIND: u8 = 32;
 /// No step of a set-up takes this long, unless the cluster is stuck.
 const STUCK_NS: u64 = 120 * Nanos::SECOND;
 
@@ -25,6 +27,8 @@ pub(super) struct Traffic {
     pub(super) one_in: u64,
     /// So many cheap commands come first.
     pub(super) cheap_first: u64,
+    /// Unless this is 0, the commands change to a new kind after every so many.
+    pub(super) per_kind: u64,
     /// The most unanswered commands.
     pub(super) depth: u64,
     /// The time between an answer and the next command.
@@ -33,7 +37,7 @@ pub(super) struct Traffic {
 
 impl Traffic {
     pub(super) const fn new(count: u64, cost_us: u64, depth: u64) -> Self {
-        Self { count, cost_us, one_in: 1, cheap_first: 0, depth, pause_us: 0 }
+        Self { count, cost_us, one_in: 1, cheap_first: 0, per_kind: 0, depth, pause_us: 0 }
     }
 
     pub(super) const fn with_pause(self, pause_us: u64) -> Self {
@@ -164,11 +168,13 @@ impl Sessions {
             return;
         }
         assert_eq!(client.lives, 1, "the session has lasted");
-        for _ in 0..count {
+        for sent in 0..count {
             let is_costly = self.random.below(traffic.one_in) == 0 && traffic.cheap_first == 0;
             traffic.cheap_first = traffic.cheap_first.saturating_sub(1);
             let cost_us = if is_costly { traffic.cost_us } else { CHEAP_US };
-            let kind = self.has_kinds.then(|| cost_us.ilog2() as u8);
+            let group = (traffic.count - sent - 1).checked_div(traffic.per_kind);
+            let kind = group.map_or(cost_us.ilog2() as u8, |group| FIRST_GROUP_KIND + group as u8);
+            let kind = self.has_kinds.then_some(kind);
             assert!(client.send_new(now, &self.world.plan, cost_us, kind), "the library has room");
             session.unanswered.push_back(now);
         }

@@ -1,8 +1,7 @@
 //! Decides how much work of a slow service may be in the leader's log without being applied.
 //!
-//! A command in the log can no longer be overtaken. The log therefore holds only the work that keeps
-//! the service busy while further entries commit, and a little more. A slow disk or a distant follower
-//! widens this window, so neither costs throughput. A cheap service has no window.
+//! The window is the work that keeps the service busy while further entries commit, and a little more.
+//! A slow disk or a distant follower widens it, so neither costs throughput.
 
 use quorate_base::types::{Nanos, Position, Sequence};
 
@@ -13,46 +12,37 @@ pub(super) const QUEUE_NS: u64 = 10 * Nanos::MILLISECOND;
 const SPARE_ENTRIES: u64 = 3;
 /// A service is cheap below this time for each entry. A full pipeline then takes 40 ms at most.
 pub(super) const CHEAP_NS: u64 = 5 * Nanos::MICROSECOND;
-/// A sample ends once its batches have taken this long.
-const SAMPLE_NS: u64 = Nanos::MILLISECOND;
+/// A sample ends once its entries have taken this long.
+pub(super) const SAMPLE_NS: u64 = Nanos::MILLISECOND;
 const SAMPLES: usize = 8;
 
 /// Consecutive entries, and the time of the slow batches among them.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sample {
-    after: Sequence,
+    after: u64,
     ns: u64,
 }
 
 /// What a leader knows of its log at the start of a duty cycle.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LogView {
-    pub(super) applied: Sequence,
-    pub(super) commit: Position,
-    pub(super) tail: Position,
-}
-
-/// The recent cost of all entries, whoever has sent them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Mean {
-    pub(super) entry_ns: u64,
-    /// The time over which it was taken.
-    pub(super) sampled_ns: u64,
-}
-
-impl Mean {
-    pub(super) fn is_slow(self) -> bool {
-        self.entry_ns >= CHEAP_NS
-    }
+pub(crate) struct LogView {
+    pub(crate) applied: Sequence,
+    pub(crate) last: Sequence,
+    pub(crate) commit: Position,
+    pub(crate) tail: Position,
+    /// A client's command is among the unapplied entries.
+    pub(crate) has_commands: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Admission {
+pub(super) struct Window {
     /// The oldest is first.
     samples: [Sample; SAMPLES],
     /// Their time without the longest one, which may be a preemption or a single slow command.
     sampled_ns: u64,
     open: Sample,
+    /// The applied entries that cost the service nothing, and would lower its mean.
+    left_out: u64,
     /// The position whose commit is being timed, and since when.
     probe: Option<(Position, Nanos)>,
     commits_ns: [u64; 3],
@@ -61,7 +51,7 @@ pub(super) struct Admission {
     commit_ns: u64,
 }
 
-impl Admission {
+impl Window {
     /// Counts a batch that ended with `applied`. Quick batches need not be reported. Returns whether
     /// a new sample shows that the service is slow.
     pub(super) fn note_batch(&mut self, applied: Sequence, ns: u64) -> bool {
@@ -72,18 +62,26 @@ impl Admission {
         }
         self.samples.copy_within(1.., 0);
         self.samples[SAMPLES - 1] = self.open;
-        self.open = Sample { after: applied, ns: 0 };
+        self.open = Sample { after: self.counted(applied), ns: 0 };
         let times = self.samples.map(|sample| sample.ns);
         if times[0] > 0 {
             self.sampled_ns = times.iter().sum::<u64>() - times.into_iter().fold(0, u64::max);
         }
-        self.mean(applied).is_slow()
+        self.mean_ns(applied) >= CHEAP_NS
     }
 
-    pub(super) fn mean(&self, applied: Sequence) -> Mean {
-        let entries = applied.0.saturating_sub(self.samples[0].after.0);
-        let sampled_ns = self.sampled_ns + self.open.ns.min(self.sampled_ns);
-        Mean { entry_ns: sampled_ns / entries.max(1), sampled_ns }
+    pub(super) fn leave_out_entry(&mut self) {
+        self.left_out += 1;
+    }
+
+    fn counted(&self, applied: Sequence) -> u64 {
+        applied.0.saturating_sub(self.left_out)
+    }
+
+    /// The service's *mean*: the recent cost of all entries, whoever has sent them.
+    pub(super) fn mean_ns(&self, applied: Sequence) -> u64 {
+        let entries = self.counted(applied).saturating_sub(self.samples[0].after);
+        (self.sampled_ns + self.open.ns.min(self.sampled_ns)) / entries.max(1)
     }
 
     /// Forgets the commit that is being timed.
@@ -92,9 +90,9 @@ impl Admission {
     }
 
     /// Call it in each duty cycle, until [`Self::stop_timing`].
-    pub(super) fn window_ns(&mut self, now: Nanos, log: LogView) -> u64 {
+    pub(super) fn size_ns(&mut self, now: Nanos, log: LogView) -> u64 {
         self.commit_ns = self.time_commit(now, log);
-        QUEUE_NS + self.commit_ns + SPARE_ENTRIES * self.mean(log.applied).entry_ns
+        QUEUE_NS + self.commit_ns + SPARE_ENTRIES * self.mean_ns(log.applied)
     }
 
     pub(super) fn commit_ns(&self) -> u64 {
@@ -126,33 +124,35 @@ mod tests {
 
     const MS: u64 = Nanos::MILLISECOND;
 
-    fn slow() -> Admission {
-        let mut admission = Admission::default();
-        (1..=8).for_each(|entry| assert_eq!(admission.note_batch(Sequence(entry), MS), entry == 8));
-        admission
+    fn slow() -> Window {
+        let mut window = Window::default();
+        (1..=8).for_each(|entry| assert_eq!(window.note_batch(Sequence(entry), MS), entry == 8));
+        window
     }
 
     /// Saturates a service of 1 ms. `commit_at` maps the millisecond of an append to that of its commit.
     /// Returns the entries applied in the last 2,000 ms, and the most that were unapplied then.
     fn saturate(commit_at: impl Fn(u64) -> u64) -> (u64, u64) {
-        let mut admission = slow();
+        let mut window = slow();
         let [mut applied, mut commit, mut tail] = [8; 3];
         let mut flying = VecDeque::new();
         let mut result = (0, 0);
         for ms in 0..3000 {
             let log = LogView {
                 applied: Sequence(applied),
+                last: Sequence(tail),
+                has_commands: true,
                 commit: Position(commit),
                 tail: Position(tail),
             };
-            tail = tail.max(applied + admission.window_ns(Nanos(ms * MS), log) / MS);
+            tail = tail.max(applied + window.size_ns(Nanos(ms * MS), log) / MS);
             flying.push_back((commit_at(ms), tail));
             while flying.front().is_some_and(|(at, _)| *at <= ms) {
                 commit = flying.pop_front().unwrap().1;
             }
             if applied < commit {
                 applied += 1;
-                admission.note_batch(Sequence(applied), MS);
+                window.note_batch(Sequence(applied), MS);
                 if ms >= 1000 {
                     result = (result.0 + 1, result.1.max(tail - applied));
                 }
@@ -184,21 +184,21 @@ mod tests {
 
     #[test]
     fn preempted_cheap_service_is_not_slow() {
-        let mut admission = Admission::default();
+        let mut window = Window::default();
         for batch in 1..1000 {
             let ns = if batch % 10 == 0 { 250 * MS } else { MS / 5 };
-            assert!(!admission.note_batch(Sequence(batch * 500), ns));
-            assert!(!admission.mean(Sequence(batch * 500)).is_slow());
+            assert!(!window.note_batch(Sequence(batch * 500), ns));
+            assert!(window.mean_ns(Sequence(batch * 500)) < CHEAP_NS);
         }
     }
 
     #[test]
     fn mean_follows_the_cost_in_both_directions() {
-        let mut admission = slow();
-        let entry_ns = |admission: &Admission, applied| admission.mean(Sequence(applied)).entry_ns;
-        assert_eq!([8, 700].map(|applied| entry_ns(&admission, applied)), [7 * MS / 8, MS / 100]);
-        assert!(!admission.mean(Sequence(1500)).is_slow());
-        (1..=9).for_each(|entry| _ = admission.note_batch(Sequence(1_000_000 + entry), u64::MAX));
-        assert_eq!(entry_ns(&admission, 1_000_009), 70 * MS / 8);
+        let mut window = slow();
+        let entry_ns = |window: &Window, applied| window.mean_ns(Sequence(applied));
+        assert_eq!([8, 700].map(|applied| entry_ns(&window, applied)), [7 * MS / 8, MS / 100]);
+        assert!(window.mean_ns(Sequence(1500)) < CHEAP_NS);
+        (1..=9).for_each(|entry| _ = window.note_batch(Sequence(1_000_000 + entry), u64::MAX));
+        assert_eq!(entry_ns(&window, 1_000_009), 70 * MS / 8);
     }
 }
