@@ -337,13 +337,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[must_use]
     #[inline(always)]
     pub fn has_mail(&self) -> bool {
-        !self.link.from_control.is_empty()
+        // The sync thread is first, because it writes most often.
+        !self.link.from_sync.is_empty()
+            || !self.link.from_control.is_empty()
             || !self.link.from_lane.is_empty()
             || !self.link.from_lists.is_empty()
             || !self.link.from_locations.is_empty()
             || !self.link.from_keeper.is_empty()
             || self.applier.output.is_unblocked()
-            || !self.link.from_sync.is_empty()
     }
 
     /// Connects the core to the output store, which must match the state.
