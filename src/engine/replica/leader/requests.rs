@@ -7,17 +7,20 @@
 //!
 //! # Why a command is not appended
 //!
-//! [`Core::admit`] makes the checks after the first, in this order.
+//! [`Core::admit`] makes the checks between the first two and the last, in this order.
 //!
 //! | Condition | The command | Rule |
 //! |---|---|---|
+//! | The leader is handing over or stopping, or awaits a skip | waits, with all other requests | `mod.rs` |
 //! | The log grows faster than the intake limit | waits, with all other requests | `intake.rs` |
+//! | Its session is unknown or closing | is refused or dropped | |
 //! | It is in the log already | is dropped | |
 //! | It skips a number, is too long, or finds no quorum | is refused | |
 //! | Its session has the pipeline depth in the log | is refused | |
 //! | It has missed its deadline | expires | `deadlines.rs` |
-//! | Its session has no room in the queue of events | waits | `event_room.rs` |
+//! | Its session has no room in the queue of events | waits, or is refused if memory for requests is short | `event_room.rs` |
 //! | The service is slow, and the log has enough work | waits | `admission/mod.rs` |
+//! | The log has no room | is refused | |
 //!
 //! # Invariants
 //!

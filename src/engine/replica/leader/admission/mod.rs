@@ -15,7 +15,11 @@
 //!
 //! A session that waits goes on in a *turn*, which passes the first two rules. Hellos, timers, results
 //! and the queries of other sessions need no turn. While the service is cheap, nothing is booked and
-//! nothing waits. `requests.rs` lists the checks that come before these.
+//! nothing waits, so the first burst of slow commands enters whole. `requests.rs` lists the checks that
+//! come before these.
+//!
+//! Two paths pass these rules. When memory for requests is short, a turn's worth enters anyway. The first
+//! few commands of a gateway's session enter at the service's mean cost, whatever their kind (`mixed.rs`).
 
 mod costs;
 mod kinds;
