@@ -353,3 +353,26 @@ impl Protocol {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What two refusals of the credential in a row cause.
+    fn after_bad_credential(detail: u32) -> ([Refused; 2], Option<Obstacle>) {
+        let mut random = Prng::new(1);
+        let mut protocol = Protocol::new(None, &mut random);
+        let reason = REFUSE_BAD_CREDENTIAL.into();
+        let refusal = RefuseBody { nonce: 0.into(), reason, reserved: detail.into() };
+        let refused = [(); 2].map(|()| protocol.on_refusal(&refusal, 0, false, &mut random));
+        (refused, protocol.obstacle)
+    }
+
+    #[test]
+    fn bad_credential_is_reported_unless_the_leader_asks_for_the_name() {
+        let reported = ([Refused::ForNow(None); 2], Some(Obstacle::BadCredential));
+        assert_eq!(after_bad_credential(0), reported);
+        let repeated_once = ([Refused::LowEpoch, Refused::NotOurs], None);
+        assert_eq!(after_bad_credential(REFUSE_SAY_NAME), repeated_once);
+    }
+}

@@ -226,6 +226,19 @@ mod tests {
     }
 
     #[test]
+    fn round_after_a_slow_source_skips_the_peers_that_lack_the_log() {
+        let mut sources = Sources::new(NodeId(0), (0..4).map(NodeId));
+        sources.note_synced(NodeId(1), Position(32));
+        sources.note_synced(NodeId(2), Position(64));
+        sources.note_synced(NodeId(3), Position(96));
+        sources.start_round_among(Position(64));
+        assert_eq!(sources.next(NodeId(3)), Some(NodeId(2)));
+        assert!(!sources.failed(NodeId(2)));
+        assert_eq!(sources.next(NodeId(3)), Some(NodeId(3)));
+        assert!(sources.failed(NodeId(3)), "the round is over");
+    }
+
+    #[test]
     fn neighbour_that_failed_although_it_had_the_log_is_not_tried_again() {
         let mut sources = Sources::new(NodeId(1), (0..2).map(NodeId));
         sources.note_presence(Nanos(0), |_| true);

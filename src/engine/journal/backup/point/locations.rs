@@ -247,3 +247,37 @@ fn remaining_clients<'a>(
     remaining.revoked[..names.len()].copy_from_slice(&names);
     remaining
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_base::frame::locations::Text;
+
+    use super::*;
+
+    fn location(secret: u8) -> LocationRecord {
+        let name = Text::new("Hall").unwrap();
+        LocationRecord { name, verifier: [secret; 32], ..LocationRecord::new_zeroed() }
+    }
+
+    /// The secret that a restore leaves, and the rights that it lists as taken away.
+    fn restored(then: u8, later: &[u8]) -> (u8, Vec<String>) {
+        let point = (1, Term(1));
+        let version = |(sequence, secret): (u64, &u8)| {
+            let id = Text::new("hall").unwrap();
+            let record = Record::new(id, Ordered::default(), &Body::Location(&location(*secret)));
+            (Age { leadership: point, sequence: Sequence(sequence) }, record.unwrap())
+        };
+        let versions = (1..).zip(later).map(version).collect();
+        let mut taken = Vec::new();
+        let remaining = remaining_at_location(&location(then), &versions, point, &mut taken);
+        (remaining.verifier[0], taken.into_iter().map(|it| it.what).collect())
+    }
+
+    #[test]
+    fn restore_keeps_the_newest_secret_and_lists_only_its_changes() {
+        assert_eq!(restored(1, &[1]), (1, vec![]));
+        assert_eq!(restored(1, &[2]), (2, vec!["the replacement of the secret".to_owned()]));
+        assert_eq!(restored(1, &[0, 0]), (0, vec!["the removal of the secret".to_owned()]));
+        assert_eq!(restored(0, &[2]), (0, vec![]));
+    }
+}
