@@ -290,6 +290,7 @@ def test_full_disk_refuses_commands_at_once_and_queries_go_on(tmp_path):
 
         eventually(is_refused)
         assert problem(refusal(unused.caller("bob"))) == "503 unavailable repeat"
+        assert "lacks disk space" in unused.caller("bob").once("POST", "/queries", source).text
         # Nobody probes this gateway, so it learns from a command that waits.
         eventually(lambda: "lacks disk space" in refusal(alice).text)
         assert balance(alice, source) == "100"

@@ -124,7 +124,13 @@ impl Call {
                     gateway.readiness.check_space()?;
                     &caller.identity.changes
                 }
-                Purpose::Query => &caller.identity.queries,
+                Purpose::Query => {
+                    // Opening a session needs room in the log.
+                    if !caller.identity.querying.is_open() {
+                        gateway.readiness.check_space()?;
+                    }
+                    &caller.identity.queries
+                }
             };
             Ok((quota.try_take()?, caller.identity))
         });

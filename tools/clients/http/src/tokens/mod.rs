@@ -7,7 +7,7 @@ mod signatures;
 
 use std::time::{Duration, SystemTime};
 
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation, dangerous};
+use jsonwebtoken::{Algorithm, DecodingKey, Header, crypto, dangerous};
 use serde_json::{Map, Value};
 
 pub use self::key_set::Source;
@@ -85,14 +85,12 @@ impl<'a> Unverified<'a> {
         self.header.alg == Algorithm::HS256
     }
 
+    /// The library's `decode` would parse the claims twice more, and round their times to seconds.
     fn is_signed_by(&self, algorithm: Algorithm, key: &DecodingKey) -> bool {
         signatures::install();
-        let mut validation = Validation::new(algorithm);
-        // The library rounds times to seconds, so the claims are compared here.
-        validation.required_spec_claims.clear();
-        validation.validate_exp = false;
-        validation.validate_aud = false;
-        jsonwebtoken::decode::<Value>(self.text, key, &validation).is_ok()
+        let Some((message, signature)) = self.text.rsplit_once('.') else { return false };
+        self.header.alg == algorithm
+            && crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
     }
 
     /// The texts of a claim that is a text or a list.
