@@ -2,6 +2,7 @@
 
 mod acceptance;
 mod brokers;
+mod console;
 mod delivery;
 mod desk;
 mod dialling;
