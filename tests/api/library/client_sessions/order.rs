@@ -177,9 +177,12 @@ fn command_that_the_engine_rejects_stops_the_later_ones() {
     let mut config = ClientConfig::of(engine.settings());
     (config.timeout, config.session_timeout) = (PATIENCE, PATIENCE);
     let gateway = SharedGateway::new(&config).unwrap();
-    let [lax, greedy] = [(); 2].map(|()| connect(config.clone(), false));
-    // A session's last reply is never released.
-    greedy.execute(&vec![0; (1 << 20) - 1024]).wait().unwrap();
+    let lax = connect(config.clone(), false);
+    // A session's last reply is never released if it has at most 4 KiB. These leave 1 KiB.
+    let greedy: Vec<Client> = (0..256).map(|_| gateway.unconnected(config.clone())).collect();
+    for (index, client) in greedy.iter().enumerate() {
+        client.execute(&vec![0; if index == 0 { 3072 } else { 4096 }]).wait().unwrap();
+    }
     config.strict_order = true;
     for client in
         [Client::unconnected(config.clone()).unwrap(), gateway.unconnected(config.clone())]
@@ -189,7 +192,7 @@ fn command_that_the_engine_rejects_stops_the_later_ones() {
         let result = rejected.wait();
         assert!(matches!(result, Err(ClientError::Rejected(Rejection::REPLY_SPACE, _))));
         assert_stopped(later);
-        assert_eq!(client.query(b"").wait().unwrap()[..8], 1_u64.to_le_bytes());
+        assert_eq!(client.query(b"").wait().unwrap()[..8], 256_u64.to_le_bytes());
     }
     assert!(lax.execute(&[0; 2000]).wait().is_err() && lax.execute(b"later").wait().is_ok());
 
