@@ -106,6 +106,8 @@ struct Logged {
     commands: Vec<(Sequence, u64)>,
     /// How many of them are from earlier sessions of its name.
     inherited: u64,
+    /// The last command whose own reply the leader has released.
+    released: u64,
     /// Its nonce, until it closes.
     nonce: Option<u64>,
     is_closed: bool,
@@ -187,6 +189,9 @@ impl Sessions {
                 let session = SessionId(prefix.session.get());
                 let used = self.logged.get(&session).map_or(0, |it| it.commands.len() as u64);
                 if may_release_replies(&header, command) && prefix.client_sequence.get() <= used {
+                    if prefix.received_through == prefix.client_sequence {
+                        self.logged.entry(session).or_default().released = used;
+                    }
                     continue;
                 }
                 let kind = header.kind().filter(|it| *it == Kind::CommandBatch);
@@ -381,7 +386,7 @@ impl Logged {
         let (last, count) = (takeover.last_applied.0, takeover.replies.len() as u64);
         let first = (last + 1).saturating_sub(count);
         taken_at == Some(last)
-            && (u64::from(last > self.inherited)..=last).contains(&count)
+            && (u64::from(last > self.inherited.max(self.released))..=last).contains(&count)
             && (first..).zip(&takeover.replies).all(|(number, reply)| {
                 (reply.number.0, reply.sequence) == (number, self.commands[number as usize - 1].0)
             })

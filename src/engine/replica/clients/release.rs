@@ -6,8 +6,8 @@
 //! are dropped. The leader does this only while space is short, so most logs have no such entry, and
 //! a client that takes a session over usually finds more replies.
 //!
-//! From feature level 11 the entry also drops the last reply if that is large. Otherwise a few idle
-//! sessions could hold all the space.
+//! From feature level 11 the entry also drops the last reply if that is large, and half of the space
+//! is in use. Otherwise a few idle sessions could hold all of it.
 //!
 //! # Invariants
 //!
@@ -58,6 +58,7 @@ impl Clients {
             && end.acknowledged() == end.sender().tail();
         let received = if has_all { info.last } else { ingress.confirmed };
         let keeps_last = !Capability::LastReplyRelease.is_enabled_at(state.feature_level())
+            || !sessions.is_very_short_of_reply_space()
             || sessions
                 .reply(info.id, info.last)
                 .is_none_or(|it| it.length <= LAST_REPLY_BYTES_MAX);

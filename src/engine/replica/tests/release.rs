@@ -112,11 +112,12 @@ fn idle_sessions_cannot_hold_the_space_with_their_last_replies() {
     let mut world = world_at(Some(NEWEST_LEVEL));
     let mut gateway = Gateway::new(client_settings(), network(&world)).unwrap();
     // The space holds only eight of these replies.
-    for _ in 0..12 {
+    for session in 1..=12 {
         let key = gateway.open(SessionOptions::default()).unwrap();
         run(&mut world, |now| _ = gateway.poll(now, |_, _| {}));
         (0..3).for_each(|_| _ = gateway.send(key, &[7; 8000]).unwrap());
         run(&mut world, |now| _ = gateway.poll(now, |_, _| {}));
+        // Only with every third session is more than half of the space in use.
+        assert_stored(&world, 3 * session, session % 3);
     }
-    assert_stored(&world, 36, 0);
 }

@@ -92,6 +92,12 @@ impl Sessions {
         self.reply_bytes() > self.limits.reply_bytes_total / 4
     }
 
+    /// Whether more than half of it is.
+    #[must_use]
+    pub fn is_very_short_of_reply_space(&self) -> bool {
+        self.reply_bytes() > self.limits.reply_bytes_total / 2
+    }
+
     /// The most bytes that [`Sessions::measure`] has lately seen count against one session's
     /// `session_reply_bytes`.
     pub(in crate::session) fn most_reply_bytes(&self) -> usize {
