@@ -4,6 +4,8 @@
 #![allow(unsafe_code)] // the counting allocator
 #![allow(clippy::unwrap_used)] // helpers of tests are tests too
 
+#[path = "../support/ports.rs"]
+mod ports;
 #[path = "../support/programs.rs"]
 mod programs;
 #[path = "../support/watched.rs"]
@@ -12,13 +14,14 @@ mod watched;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ports::Ports;
 use quorate::client::{Outcome, ReadConsistency, Refusal};
 use quorate::link::Wake;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, Settings, TransportKind};
@@ -119,6 +122,7 @@ struct Group {
     nodes: Vec<Node>,
     settings: Vec<Settings>,
     folders: [PathBuf; 2],
+    _ports: Ports,
 }
 
 /// A transport for a client that does not reach the node at this address.
@@ -179,10 +183,6 @@ impl LiveNetwork for BlindNetwork {
     }
 }
 
-fn free_port() -> u16 {
-    UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 impl Group {
     fn start(
         name: &str,
@@ -196,14 +196,12 @@ impl Group {
         let hot = if memory.is_dir() { memory.join(&name) } else { folder.join("hot") };
         fs::create_dir_all(&folder).unwrap();
         fs::create_dir_all(&hot).unwrap();
-        let member = |_| BootstrapMember {
-            data: ([127, 0, 0, 1], free_port()).into(),
-            control: ([127, 0, 0, 1], free_port()).into(),
-        };
+        let ports = Ports::reserve();
+        let member = |_| BootstrapMember { data: ports.address(), control: ports.address() };
         let founding = Bootstrap {
             group: GroupId(u64::from(std::process::id()) << 8 | nodes as u64),
             transport: TransportKind::Multicast,
-            multicast_port: free_port(),
+            multicast_port: ports.take(1),
             members: (0..nodes).map(member).collect(),
             settings: [
                 ("node.bootstrap", "true"),
@@ -237,7 +235,7 @@ impl Group {
             running.push(Node::start(&checked, service()(), options).unwrap());
             settings.push(checked);
         }
-        Self { nodes: running, settings, folders: [folder, hot] }
+        Self { nodes: running, settings, folders: [folder, hot], _ports: ports }
     }
 
     fn client(&self) -> UdpClient {
