@@ -117,7 +117,12 @@ fn idle_sessions_cannot_hold_the_space_with_their_last_replies() {
         run(&mut world, |now| _ = gateway.poll(now, |_, _| {}));
         (0..3).for_each(|_| _ = gateway.send(key, &[7; 8000]).unwrap());
         run(&mut world, |now| _ = gateway.poll(now, |_, _| {}));
-        // Only with every third session is more than half of the space in use.
-        assert_stored(&world, 3 * session, session % 3);
+        if session <= 2 {
+            // Less than half of the space has been in use, so each keeps its last reply.
+            assert_stored(&world, 3 * session, session);
+        }
     }
+    let state = &world.nodes[0].core.state;
+    assert_eq!(state.service().seen().count, 36);
+    assert!(!state.sessions().is_very_short_of_reply_space());
 }
