@@ -179,7 +179,7 @@ fn survivor_continues_and_the_others_return() {
     crate::group::allow_forked_histories();
     Runbook::start(3, &[])
         .shell("unload; quorate stop --cluster --config node-0.toml; wait")
-        .shell("start 2; load; eventually quorate members --config node-2.toml")
+        .shell("start 2; load; eventually quorate health --alive --config node-2.toml")
         .follow(RECOVER, "Force a new cluster")
         .replace("quorate recover", "quorate recover --yes")
         .shell("progress; start 0 1")
