@@ -190,6 +190,17 @@ mod tests {
     }
 
     #[test]
+    fn disk_is_full_while_the_allocator_is_blocked() {
+        let words = SharedWords::default();
+        let mut watch = DiskWatch::new(SETTINGS);
+        for (blocked, state) in [(0, DiskState::Good), (1, DiskState::Full), (0, DiskState::Good)] {
+            words.segments_blocked.store(blocked, Relaxed);
+            watch.look(Nanos(1), DiskSample::of(&words));
+            assert_eq!(watch.state(), state);
+        }
+    }
+
+    #[test]
     fn each_change_of_free_space_state_is_reported_once() {
         let mut watch = DiskWatch::new(SETTINGS);
         for (facts, state, told) in [
