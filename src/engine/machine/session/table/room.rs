@@ -92,7 +92,7 @@ impl Sessions {
         self.reply_bytes() > self.limits.reply_bytes_total / 4
     }
 
-    /// Whether more than half of it is.
+    /// Whether more than half of `reply_bytes_total` is in use.
     #[must_use]
     pub fn is_very_short_of_reply_space(&self) -> bool {
         self.reply_bytes() > self.limits.reply_bytes_total / 2
