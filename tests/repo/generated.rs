@@ -1,4 +1,4 @@
-//! Generates the tables of the status page and of the FIX gateway file from doc comments, and the limits
+//! Generates the tables of the status pages and of the FIX gateway file from doc comments, and the limits
 //! page's numbers from constants. `QUORATE_BLESS=1 cargo rules` rewrites the pages.
 
 use std::collections::BTreeMap;
@@ -9,35 +9,79 @@ use super::source::{files, relative, root};
 
 const END_OF_TABLE: &str = "<!-- End of the generated table -->";
 const SECOND_NS: u64 = 1_000_000_000;
+const STATUS_PAGE: &str = "docs/reference/status.md";
+const INTERNAL_STATUS_PAGE: &str = "docs/internals/status.md";
+
+/// The status keys that are described on the contributors' page, with the keys within them.
+const INTERNAL_KEYS: &str = "control_dropped histories.forks histories.can_rejoin \
+    histories.can_restart snapshot.answered catch_up.refused retention.members \
+    disk.segments_blocked disk.recycled_segments disk.write_mode disk.write_mode_reason \
+    disk.io_uring_batches disk.probed disk.full_bytes event_outputs group_stop restart.instance \
+    restart.under_way restart.claimed restart.never_leads scrub.position scrub.round \
+    scrub.last_round scrub.taken_bytes latency";
+
+/// The objects that need no row, because the rows of their keys say everything.
+const PLAIN_OBJECTS: &str =
+    "durability positions snapshot retention disk clock service_version keys upgrade health";
+
+/// The counters that the manual describes. The contributors' page has all of them.
+const OPERATORS_COUNTERS: &str = "applied_sequence quorum_losses duplicates forwarded naks_sent \
+    bad_frames send_failures dropped_garbage dropped_group dropped_kernel multicasts_received \
+    shared_memory_clients intake_limit cluster_time";
 
 #[test]
-fn status_page_is_current() {
+fn status_pages_are_current() {
     let types = read("src/admin/status.rs") + &read("src/admin/sites.rs");
+    let mut rows = String::new();
+    write_keys(&mut rows, &types, "Status", "", &mut BTreeMap::new());
+    for key in INTERNAL_KEYS.split(' ').chain(PLAIN_OBJECTS.split(' ')) {
+        assert!(rows.contains(&format!("| `{key}` |")), "the status has no key {key}");
+    }
     let mut keys = String::from("| Key | Meaning |\n|---|---|\n");
-    write_keys(&mut keys, &types, "Status", "", &mut BTreeMap::new());
+    let mut internal_keys = keys.clone();
+    for row in rows.split_inclusive('\n') {
+        let key = row.split('`').nth(1).unwrap();
+        if INTERNAL_KEYS.split(' ').any(|outer| is_within(key, outer)) {
+            internal_keys.push_str(row);
+        } else if !PLAIN_OBJECTS.split(' ').any(|object| object == key) {
+            keys.push_str(row);
+        }
+    }
 
-    let mut counters = String::from("| Name | Meaning | Written by |\n|---|---|---|\n");
+    let mut counters = String::from("| Name | Meaning |\n|---|---|\n");
+    let mut internal_counters = String::from("| Name | Meaning | Written by |\n|---|---|---|\n");
     for field in fields(&read("src/engine/base/link/counters.rs"), "\nshared_words! {\n") {
         let parts = field.doc.rsplit_once(" (");
         let parts = parts.and_then(|(meaning, rest)| Some((meaning, rest.split_once(')')?.0)));
         let Some((meaning, thread)) = parts else {
             panic!("the comment on the counter {} must end with its (thread)", field.key)
         };
-        writeln!(counters, "| `{}` | {meaning}. | {thread} |", field.key).unwrap();
+        if OPERATORS_COUNTERS.split(' ').any(|name| name == field.key) {
+            writeln!(counters, "| `{}` | {meaning}. |", field.key).unwrap();
+        }
+        writeln!(internal_counters, "| `{}` | {meaning}. | {thread} |", field.key).unwrap();
+    }
+    for name in OPERATORS_COUNTERS.split(' ') {
+        assert!(counters.contains(&format!("| `{name}` |")), "there is no counter {name}");
     }
 
-    let page = read("docs/reference/status.md");
-    let page = with_table(&page, "src/admin/status.rs", &keys);
-    assert_current(
-        "docs/reference/status.md",
-        &with_table(&page, "src/engine/base/link/counters.rs", &counters),
-    );
+    for (path, keys, counters) in
+        [(STATUS_PAGE, keys, counters), (INTERNAL_STATUS_PAGE, internal_keys, internal_counters)]
+    {
+        let page = with_table(&read(path), "src/admin/status.rs", &keys);
+        assert_current(path, &with_table(&page, "src/engine/base/link/counters.rs", &counters));
+    }
+}
+
+/// Whether `key` is `outer`, or a key of that object or of the objects in that list.
+fn is_within(key: &str, outer: &str) -> bool {
+    key.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
 }
 
 #[test]
 fn a_metric_on_the_status_page_reads_the_key_of_its_row() {
     let source = read("src/monitoring/http/metrics.rs");
-    let page = read("docs/reference/status.md");
+    let page = read(STATUS_PAGE) + &read(INTERNAL_STATUS_PAGE);
     let rows: Vec<_> = page.lines().filter_map(|row| row.split_once("Metric: `quorate_")).collect();
     assert!(!rows.is_empty(), "the status page names no metric");
     for (before, after) in rows {

@@ -310,7 +310,8 @@ fn undocumented(value: &Value, page: &str, missing: &mut Vec<String>) {
         undocumented(item, page, missing);
     }
     for (key, value) in value.as_object().into_iter().flatten() {
-        let is_named = ["`", "."].iter().any(|before| page.contains(&format!("{before}{key}`")));
+        let forms = [format!("`{key}`"), format!(".{key}`"), format!("`{key}.")];
+        let is_named = forms.iter().any(|form| page.contains(form.as_str()));
         missing.extend((!is_named).then(|| key.clone()));
         undocumented(value, page, missing);
     }
@@ -318,7 +319,8 @@ fn undocumented(value: &Value, page: &str, missing: &mut Vec<String>) {
 
 #[test]
 fn status_page_names_every_key_and_counter() {
-    let page = fs::read_to_string(root().join("docs/reference/status.md")).unwrap();
+    let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
+    let page = read("docs/reference/status.md") + &read("docs/internals/status.md");
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
     engine.execute(b"one", PATIENCE).unwrap();
