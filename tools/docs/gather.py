@@ -32,6 +32,7 @@ PLACEHOLDER = r"<(?P<word>\w+)>"
 MARKUP = re.compile(f"{CODE}|{LINK}|{PLACEHOLDER}", re.MULTILINE | re.DOTALL)
 EVENTS_PAGE = DOCS / "reference/events.md"
 EVENTS_HEADER = "| Code | Severity | Meaning | Action |\n|---|---|---|---|\n"
+ROUTINE_EVENTS_HEADER = "| Code | Meaning |\n|---|---|\n"
 
 
 def place_in_site(file: Path) -> Path:
@@ -49,7 +50,7 @@ def destination(file: Path, pages: Path) -> Path:
 
 
 def with_event_headings(page: str) -> str:
-    """Turns each row of the table of events into a section.
+    """Turns each row of the tables of events into a section.
 
     The search finds sections. As a single section, the table would have the words of almost every query.
     """
@@ -57,9 +58,14 @@ def with_event_headings(page: str) -> str:
     if not header:
         sys.exit(f"{EVENTS_PAGE.relative_to(ROOT)}: the table of events does not start with {EVENTS_HEADER!r}")
     sections = [introduction]
-    for row in rows.splitlines():
-        code, severity, meaning, action = row.strip("| ").split(" | ")
-        sections.append(f"### {code}\n\n{meaning}\n\n* Severity: {severity}\n* Action: {action}\n")
+    for line in rows.replace(ROUTINE_EVENTS_HEADER, "").splitlines():
+        match line.strip("| ").split(" | "):
+            case [code, severity, meaning, action]:
+                sections.append(f"### {code}\n\n{meaning}\n\n* Severity: {severity}\n* Action: {action}\n")
+            case [code, meaning]:
+                sections.append(f"### {code}\n\n{meaning}\n\n* Severity: info\n* Action: None.\n")
+            case _:
+                sections.append(line)
     return "\n".join(sections)
 
 

@@ -12,6 +12,9 @@ use super::layers::FILE_BYTES_MAX;
 use super::settings::Settings;
 use super::value::{Bytes, Value};
 
+/// The limit of most sizes, which the introduction states once.
+const USUAL_SIZE_BYTES_MAX: u64 = 1 << 50;
+
 /// The start of the reference page.
 const INTRODUCTION: &str = r#"# Configuration
 
@@ -43,8 +46,8 @@ and run `quorate restart --cluster`.
 |---|---|
 | File | At most {limit} of UTF-8, or of UTF-16 with a byte order mark, with any line ending. Key and certificate files may have 64 KiB. |
 | Number | A whole number, unless the key takes a fraction. |
-| Text | Not empty, and without control characters. |
-| Size | Bytes, or a whole number with `KiB`, `MiB`, `GiB` or `TiB`: `"16 MiB"`. `MB` is refused as ambiguous. |
+| Text | From 1 to 64 bytes, unless the key has another limit, and without control characters. |
+| Size | Bytes, or a whole number with `KiB`, `MiB`, `GiB` or `TiB`: `"16 MiB"`. `MB` is refused as ambiguous. A key without a range takes 0 to 1024 TiB. |
 | Duration | A number in the key's unit, or text with a unit: `"500ms"`, `"1.5s"`, `"2h"`, `"7d"`. |
 | Address | `"10.0.0.1:7000"` or `"[fd00::1]:7000"`. A member needs a specific IP address, or a DNS name of up to {name} bytes, and a port. `010.0.0.1` and `10.1` are refused. |
 | Relative path | Starts at the file's directory; in a flag or variable, at the working directory. |
@@ -178,6 +181,21 @@ fn absent(key: &Key) -> Option<&'static str> {
     }
 }
 
+/// Whether a key of `[capacity]` has the meaning and the range of a limit in `[group]`.
+fn mirrors_group_key(key: &Key) -> bool {
+    absent(key) == Some("the value in `[group]`")
+}
+
+fn capacity_introduction() -> String {
+    let mirrors = KEYS.iter().filter(|key| mirrors_group_key(key));
+    let names: Vec<_> = mirrors.map(|key| format!("`{}`", key.name)).collect();
+    format!(
+        "These keys make the node allocate memory for a higher value of the limit with the same name in `[group]`. \
+         Each has that limit's range, and its value by default: {}.\n\nFour more limits have no key in `[group]`:\n\n",
+        names.join(", ")
+    )
+}
+
 /// The reference page of all keys, in Markdown.
 #[must_use]
 pub fn reference_markdown() -> String {
@@ -189,8 +207,14 @@ pub fn reference_markdown() -> String {
         if key.section() != open {
             open = key.section();
             let title = if open == "members" { "[[members]]" } else { &format!("[{open}]") };
-            writeln!(text, "\n## `{title}`\n\n| Key | Default | Description |\n|---|---|---|")
-                .expect("writes to text");
+            writeln!(text, "\n## `{title}`\n").expect("writes to text");
+            if open == "capacity" {
+                text.push_str(&capacity_introduction());
+            }
+            text.push_str("| Key | Default | Description |\n|---|---|---|\n");
+        }
+        if mirrors_group_key(key) {
+            continue;
         }
         let default = match (key.default, key.takes) {
             (Default::Required, _) => "required".to_owned(),
@@ -200,7 +224,11 @@ pub fn reference_markdown() -> String {
         };
         // The introduction has the syntax of each kind, so a row needs only its range.
         let values = match key.takes {
-            ValueKind::Flag | ValueKind::Path | ValueKind::Address => String::new(),
+            ValueKind::Flag
+            | ValueKind::Path
+            | ValueKind::Address
+            | ValueKind::Text(64)
+            | ValueKind::Bytes { min: 0, max: USUAL_SIZE_BYTES_MAX, .. } => String::new(),
             ValueKind::Number { min, max, unit: "" } => format!(" Values: {min} to {max}."),
             ValueKind::Number { min, max, unit } => format!(" Values: {min} to {max} {unit}."),
             ValueKind::Text(longest) => format!(" Values: up to {longest} bytes."),

@@ -179,6 +179,15 @@ const GUIDES: &[(&str, &str, &[u16])] = &[
     ("Finalize", "upgrade.md#finalize", &[1316]),
 ];
 
+const ROUTINE_EVENTS: &str = "
+## Routine events
+
+These events have the severity `info`, and need no action.
+
+| Code | Meaning |
+|---|---|
+";
+
 fn link_to_remedy(code: u16) -> Option<String> {
     if let Some((alert, _)) = RUNBOOKS.iter().find(|(_, codes)| codes.contains(&code)) {
         return Some(format!("[{alert}](../how-to/respond-to-alerts.md#{})", alert.to_lowercase()));
@@ -194,15 +203,22 @@ fn events_page_is_current() {
     let (introduction, _) = page.split_once("-->\n").unwrap();
     let mut expected = format!("{introduction}-->\n\n");
     expected.push_str("| Code | Severity | Meaning | Action |\n|---|---|---|---|\n");
+    let mut routine = String::from(ROUTINE_EVENTS);
     for info in EventCode::CATALOGUE {
         let code = info.code;
         let action = match link_to_remedy(code.number()) {
             Some(link) => format!("See {link}."),
+            None if info.meaning == "No longer reported." => continue,
+            None if info.action.is_empty() && matches!(info.severity, Severity::Info) => {
+                writeln!(routine, "| {code} | {} |", info.meaning).unwrap();
+                continue;
+            }
             None if info.action.is_empty() => "None.".to_owned(),
             None => info.action.to_owned(),
         };
         writeln!(expected, "| {code} | {} | {} | {action} |", info.severity, info.meaning).unwrap();
     }
+    expected.push_str(&routine);
     if std::env::var_os("QUORATE_BLESS").is_some() {
         fs::write(&path, &expected).unwrap();
     } else {

@@ -9,10 +9,13 @@ const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 const BENCH: &str = env!("CARGO_BIN_EXE_quorate-bench");
 const LOG: &str = env!("CARGO_BIN_EXE_quorate-log");
 
+const TASKS_HEADER: &str = "\n| Task | Subcommands |\n|---|---|\n";
+
 const INTRODUCTION: &str = "\
 # Command line
 
 This page is generated from the help of `quorate`, [`quorate-log`](#quorate-log) and [`quorate-bench`](#quorate-bench).
+`PROGRAM --help` describes each subcommand in one line.
 For a subcommand's options, examples and own subcommands, run `PROGRAM SUBCOMMAND --help`, or read its man page. `PROGRAM man --markdown`
 prints all options as one document.
 
@@ -38,29 +41,34 @@ pub(crate) fn assert_page_is_current(name: &str, text: &str) {
     );
 }
 
-/// A program's description, and the first paragraph of each top-level subcommand's help under its task.
-fn overview(program: &str) -> String {
+/// A program's description, and what follows it in the Markdown form of its manual page.
+fn description(program: &str) -> (String, String) {
     let reference = output(program, &["man", "--markdown"]);
-    let (description, rest) =
-        reference.split_once("\n| Task | Subcommands |\n|---|---|\n").unwrap();
-    let mut text = description.to_owned();
+    let (description, rest) = reference.split_once(TASKS_HEADER).unwrap();
+    (description.to_owned(), rest.to_owned())
+}
+
+/// A program's description, and the names of its top-level subcommands by task.
+fn overview(program: &str) -> String {
+    let (mut text, rest) = description(program);
+    text.push_str(TASKS_HEADER);
     for row in rest.lines().take_while(|line| !line.is_empty()) {
         let (task, subcommands) = row.trim_start_matches("| ").split_once(" | ").unwrap();
-        writeln!(text, "\n### {task}\n").unwrap();
+        let mut names = Vec::new();
         for section in rest.split("\n### ").skip(1) {
-            let mut lines = section.lines();
-            let (_, name) = lines.next().unwrap().split_once(' ').unwrap();
+            let (_, name) = section.lines().next().unwrap().split_once(' ').unwrap();
             if subcommands.contains(&format!("[`{name}`]")) {
-                writeln!(text, "* `{name}`: {}", lines.nth(1).unwrap()).unwrap();
+                names.push(format!("`{name}`"));
             }
         }
+        writeln!(text, "| {task} | {} |", names.join(", ")).unwrap();
     }
     text
 }
 
 #[test]
 fn the_reference_page_matches_the_help() {
-    let programs = [QUORATE, LOG, BENCH].map(overview);
+    let programs = [overview(QUORATE), description(LOG).0, description(BENCH).0];
     let page = format!("{INTRODUCTION}\n{}", programs.join("\n"));
     assert_page_is_current("docs/reference/cli.md", &page);
 }
