@@ -1,4 +1,4 @@
-//! The answers to the admin commands `fix list` and `fix show`. `docs/reference/status.md` describes the keys.
+//! The answers to the admin commands `fix list` and `fix show`. The status pages in `docs` describe the keys.
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use quorate_sdk::security::certificates::renewal::Holdings;
 use quorate_transport::auth::rotation::Phase;
 
-/// `docs/reference/status.md` describes the keys.
+/// The status pages in `docs` describe the keys.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MemberKeys {
     pub phase: Option<Phase>,

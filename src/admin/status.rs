@@ -1,5 +1,5 @@
 //! The answer to the admin command `status`. The comments on the fields become the rows of
-//! `docs/reference/status.md`.
+//! `docs/reference/status.md` and `docs/internals/status.md`.
 //!
 //! Fields serialize in declaration order, and scripts rely on their names. Keys that an older node does not send take their
 //! defaults, so `output_history`, `health`, `upgrade` and `clock.sync` may be `None`.

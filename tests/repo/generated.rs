@@ -14,15 +14,22 @@ const INTERNAL_STATUS_PAGE: &str = "docs/internals/status.md";
 
 /// The status keys that are described on the contributors' page, with the keys within them.
 const INTERNAL_KEYS: &str = "control_dropped histories.forks histories.can_rejoin \
-    histories.can_restart snapshot.answered catch_up.refused retention.members \
-    disk.segments_blocked disk.recycled_segments disk.write_mode disk.write_mode_reason \
-    disk.io_uring_batches disk.probed disk.full_bytes event_outputs group_stop restart.instance \
-    restart.under_way restart.claimed restart.never_leads scrub.position scrub.round \
-    scrub.last_round scrub.taken_bytes latency";
+    histories.can_restart snapshot.answered catch_up.taken_bytes catch_up.served_bytes \
+    catch_up.refused retention.members disk.segments_blocked disk.recycled_segments \
+    disk.write_mode disk.write_mode_reason disk.io_uring_batches disk.probed disk.full_bytes \
+    event_outputs group_stop restart.instance restart.under_way restart.claimed \
+    restart.never_leads member_transports";
+
+/// The statistics that the manual describes as metrics. Their keys are on the contributors' page too.
+const STATISTICS: &str = "latency elections scrub slow_requests memory_bytes missing_code \
+    sites[].lag_entries sites[].lag_seconds snapshot.backlog_bytes disk.free_inodes \
+    clock.max_error_us clock.estimated_error_us keys.refused subscribers.stalled \
+    subscribers.messages output_history.missing output_history.lost output_history.filled \
+    health.core_cycle_age_ms health.apply_lag_ms session_names";
 
 /// The objects that need no row, because the rows of their keys say everything.
-const PLAIN_OBJECTS: &str =
-    "durability positions snapshot retention disk clock service_version keys upgrade health";
+const PLAIN_OBJECTS: &str = "durability positions snapshot catch_up retention disk clock \
+    service_version restart keys upgrade health";
 
 /// The counters that the manual describes. The contributors' page has all of them.
 const OPERATORS_COUNTERS: &str = "applied_sequence quorum_losses duplicates forwarded naks_sent \
@@ -34,14 +41,15 @@ fn status_pages_are_current() {
     let types = read("src/admin/status.rs") + &read("src/admin/sites.rs");
     let mut rows = String::new();
     write_keys(&mut rows, &types, "Status", "", &mut BTreeMap::new());
-    for key in INTERNAL_KEYS.split(' ').chain(PLAIN_OBJECTS.split(' ')) {
+    let internal = || INTERNAL_KEYS.split(' ').chain(STATISTICS.split(' '));
+    for key in internal().chain(PLAIN_OBJECTS.split(' ')) {
         assert!(rows.contains(&format!("| `{key}` |")), "the status has no key {key}");
     }
     let mut keys = String::from("| Key | Meaning |\n|---|---|\n");
     let mut internal_keys = keys.clone();
     for row in rows.split_inclusive('\n') {
         let key = row.split('`').nth(1).unwrap();
-        if INTERNAL_KEYS.split(' ').any(|outer| is_within(key, outer)) {
+        if internal().any(|outer| is_within(key, outer)) {
             internal_keys.push_str(row);
         } else if !PLAIN_OBJECTS.split(' ').any(|object| object == key) {
             keys.push_str(row);

@@ -22,7 +22,7 @@
 //! number has committed or failed.
 //!
 //! To add a command, add a row to the table in `request`, an arm to `ControlThread::execute`, and a
-//! row to `docs/reference/status.md`.
+//! row to `docs/internals/admin-protocol.md`.
 
 mod argument;
 pub mod codec;

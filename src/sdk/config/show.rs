@@ -10,7 +10,7 @@ use super::error::Origin;
 use super::keys::{Default, KEYS, Key, ValueKind};
 use super::layers::FILE_BYTES_MAX;
 use super::settings::Settings;
-use super::value::{Bytes, Value};
+use super::value::{Bytes, CPU_MAX, Value};
 
 /// The limit of most sizes, which the introduction states once.
 const USUAL_SIZE_BYTES_MAX: u64 = 1 << 50;
@@ -50,6 +50,7 @@ and run `quorate restart --cluster`.
 | Size | Bytes, or a whole number with `KiB`, `MiB`, `GiB` or `TiB`: `"16 MiB"`. `MB` is refused as ambiguous. A key without a range takes 0 to 1024 TiB. |
 | Duration | A number in the key's unit, or text with a unit: `"500ms"`, `"1.5s"`, `"2h"`, `"7d"`. |
 | Address | `"10.0.0.1:7000"` or `"[fd00::1]:7000"`. A member needs a specific IP address, or a DNS name of up to {name} bytes, and a port. `010.0.0.1` and `10.1` are refused. |
+| CPU | A number from 0 to {cpu}, or `"any"`. |
 | Relative path | Starts at the file's directory; in a flag or variable, at the working directory. |
 | `~/`, `$NAME`, `${NAME}` | Expanded in paths. An unset or empty variable is an error, and `$$` is a literal `$`. If the whole path exists as written, it is not expanded. |
 "#;
@@ -191,7 +192,7 @@ fn capacity_introduction() -> String {
     let names: Vec<_> = mirrors.map(|key| format!("`{}`", key.name)).collect();
     format!(
         "These keys make the node allocate memory for a higher value of the limit with the same name in `[group]`. \
-         Each has that limit's range, and its value by default: {}.\n\nFour more limits have no key in `[group]`:\n\n",
+         Each has that limit's range, and its value by default: {}.\n\nThe other limits have no key in `[group]`:\n\n",
         names.join(", ")
     )
 }
@@ -201,6 +202,7 @@ fn capacity_introduction() -> String {
 pub fn reference_markdown() -> String {
     let mut text = INTRODUCTION
         .replace("{limit}", &Bytes(FILE_BYTES_MAX as u64).to_string())
+        .replace("{cpu}", &CPU_MAX.to_string())
         .replace("{name}", &HOST_NAME_BYTES_MAX.to_string());
     let mut open = "";
     for key in KEYS {
@@ -227,6 +229,7 @@ pub fn reference_markdown() -> String {
             ValueKind::Flag
             | ValueKind::Path
             | ValueKind::Address
+            | ValueKind::Cpu
             | ValueKind::Text(64)
             | ValueKind::Bytes { min: 0, max: USUAL_SIZE_BYTES_MAX, .. } => String::new(),
             ValueKind::Number { min, max, unit: "" } => format!(" Values: {min} to {max}."),

@@ -222,7 +222,7 @@ macro_rules! shared_words {
     };
 }
 
-// The comments on the single values become the rows of `docs/reference/status.md`.
+// The comments on the single values become the rows of `docs/internals/status.md`.
 shared_words! {
     /// The end of the log, which the status calls `tail` (core); acquire/release.
     verified,
