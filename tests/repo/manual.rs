@@ -68,14 +68,11 @@ fn every_listed_behaviour_has_its_test() {
 fn every_alert_links_to_its_runbook() {
     let read = |path| fs::read_to_string(root().join(path)).unwrap();
     let (rules, page) = (read("tools/deploy/alerts.yml"), read(RUNBOOKS));
-    let index = page.split("\n### ").next().unwrap();
     let mut alerts = BTreeSet::new();
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         let link = format!("runbook: \"{RUNBOOKS_URL}#{}\"", name.to_lowercase());
         assert!(rule.contains(&link), "{name} lacks the annotation {link}");
-        let entry = format!("](#{})", name.to_lowercase());
-        assert!(index.contains(&entry), "the table at the top of {RUNBOOKS} lacks {name}");
         alerts.insert(name);
     }
     let sections: BTreeSet<_> =

@@ -23,15 +23,14 @@ RUNS = ROOT / "tools/bench/runs"
 PAGES = {
     "README.md": ["suite", "aeron"],
     "docs/how-to/size-a-cluster.md": ["state"],
+    "docs/internals/measuring.md": ["stages", "commands"],
     "docs/reference/performance.md": [
         "whole-suite",
-        "stages",
         "loads",
         "overload",
         "aeron",
         "aeron-rates",
         "aeron-latency",
-        "commands",
     ],
 }
 VALID_ROUNDS_MIN = 3
