@@ -65,6 +65,9 @@ impl Service for SimService {
     fn text_form(&self) -> Option<&dyn TextForm> {
         self.active().text_form()
     }
+    fn command_kind(&self, start: &[u8]) -> u32 {
+        self.active().command_kind(start)
+    }
     fn begin(&mut self) {
         self.active_mut().begin();
     }

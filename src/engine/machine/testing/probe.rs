@@ -68,6 +68,9 @@ impl Service for Probe {
     fn text_form(&self) -> Option<&dyn TextForm> {
         self.inner.text_form()
     }
+    fn command_kind(&self, start: &[u8]) -> u32 {
+        self.inner.command_kind(start)
+    }
     fn faults_in_use(&self) -> Option<TypeFaults> {
         self.inner.faults_in_use()
     }

@@ -41,6 +41,13 @@ pub struct Step {
     pub ns: u64,
 }
 
+impl Step {
+    /// The mean time of its entries.
+    pub(crate) fn entry_ns(self) -> u64 {
+        self.ns / (self.last.0 + 1 - self.first.0).max(1)
+    }
+}
+
 /// What lasts from one batch to the next.
 #[derive(Debug)]
 pub(crate) struct Timing {

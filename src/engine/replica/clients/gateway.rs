@@ -7,6 +7,7 @@ use zerocopy::FromZeros;
 
 use super::Clients;
 use crate::core::{Core, HelloBytes, Now};
+use crate::leader::mixed::Gate;
 use quorate_base::frame::run::mixed::Mixer;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
@@ -102,10 +103,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
                 let Some(allowance) = &allowance else { return Offer::Declined };
                 let applied = state.sessions_mut().hear_command(ingress.session, now.at);
-                let book = |command: &[u8], before| {
-                    admission.on_mixed(index, state.service(), command, before);
-                };
-                allowance.offer(&mut mixer, applied, ingress, request, payload, book)
+                let gate = Gate { admission, service: state.service(), channel: index };
+                allowance.offer(&mut mixer, applied, ingress, request, payload, gate)
             });
             let hello = match unpacked {
                 None => return appended,

@@ -6,6 +6,7 @@
 //! A command counts as appended once it has joined. So a run is appended before the function that
 //! began it does anything else, and that cannot fail: it is built in the log itself.
 
+use super::admission::{Admission, CommandKind, SAMPLE_STRIDE, UNSAMPLED_MAX};
 use crate::clients::{Clients, Ingress};
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::payload::CommandPrefix;
@@ -28,14 +29,34 @@ pub(crate) struct Allowance {
     command_bytes_max: usize,
     /// The leader's clock, which checks deadlines.
     time: Timestamp,
-    /// The entry before the run, if admission must book its commands.
-    books_after: Option<Sequence>,
+    /// The entry before the run.
+    tail: Sequence,
+}
+
+/// What admission needs for a command of one carried channel.
+pub(crate) struct Gate<'a, S> {
+    pub(crate) admission: &'a mut Admission,
+    pub(crate) service: &'a S,
+    pub(crate) channel: ChannelIndex,
+}
+
+impl<S: Service> Gate<'_, S> {
+    /// Whether the command may follow the entry `before`. If not, `requests.rs` finds the same reason.
+    #[cold]
+    #[inline(never)]
+    fn admits(&mut self, command: &Parts<'_>, before: Sequence, unapplied: u64) -> bool {
+        let kind = CommandKind::of_parts(self.service, command);
+        if self.admission.is_active() {
+            self.admission.allow(self.channel, before, core::iter::once(kind), false).is_ok()
+        } else {
+            !self.admission.must_wake(kind, before, unapplied + SAMPLE_STRIDE)
+        }
+    }
 }
 
 impl Allowance {
     /// Adds a request of the channel with this `ingress` to the run, if it may join. `applied` is
-    /// the last applied command of its session, unless that is closed. `book` gets a command
-    /// that admission must book, and the entry before it.
+    /// the last applied command of its session, unless that is closed.
     #[inline(always)]
     pub(crate) fn offer(
         &self,
@@ -44,14 +65,15 @@ impl Allowance {
         ingress: &mut Ingress,
         request: &RequestHeader,
         payload: Parts<'_>,
-        book: impl FnOnce(&[u8], Sequence),
+        mut gate: Gate<'_, impl Service>,
     ) -> Offer {
         let Some(applied) = applied else { return Offer::Declined };
         let (appended, bytes) = (ingress.appended.max(applied).0, payload.len());
+        let unapplied = appended - applied.0;
         let is_next = request.kind == RequestKind::Command as u8
             && request.client_sequence.get() == appended + 1
             && request.received_through.get() <= appended
-            && appended - applied.0 < self.pipeline_depth
+            && unapplied < self.pipeline_depth
             && bytes <= self.command_bytes_max
             && ingress.comparison.is_none()
             && !ingress.deadline.is_missed(request.client_sequence(), self.time)
@@ -59,16 +81,22 @@ impl Allowance {
         if !is_next {
             return Offer::Declined;
         }
+        let before = Sequence(self.tail.0 + mixer.count() as u64);
+        let is_booked = gate.admission.is_active();
+        let is_sample = unapplied >= UNSAMPLED_MAX
+            && (unapplied == UNSAMPLED_MAX || appended.is_multiple_of(SAMPLE_STRIDE));
+        if (is_booked || is_sample) && !gate.admits(&payload, before, unapplied) {
+            return Offer::Declined;
+        }
         let prefix = CommandPrefix {
             session: ingress.session.0.into(),
             client_sequence: request.client_sequence,
             received_through: request.received_through,
         };
-        let earlier = mixer.count() as u64;
         let Some(place) = mixer.push(&prefix, bytes) else { return Offer::Declined };
         payload.copy_to(place);
-        if let Some(before) = self.books_after {
-            book(place, Sequence(before.0 + earlier));
+        if is_booked {
+            gate.admission.on_appended(gate.channel, 1, before.next());
         }
         ingress.answered.get_or_insert(ClientSequence(appended));
         ingress.appended = request.client_sequence();
@@ -91,11 +119,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
         may_begin.then(|| Allowance {
             commands,
-            // A deeper pipeline takes the usual path, on which its own slow start applies.
-            pipeline_depth: self.pipeline_depth().min(admission.open_depth()),
+            pipeline_depth: self.pipeline_depth(),
             command_bytes_max: self.settings.command_bytes_max,
             time: now.time,
-            books_after: admission.is_active().then_some(tail),
+            tail,
         })
     }
 
@@ -129,15 +156,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let offer = front.map_or(Offer::Declined, |message| {
                 let (ingress, request) = (&mut ingress[channel.0 as usize], message.request());
                 let applied = self.state.sessions().info(ingress.session).map(|info| info.last);
-                let book = |command: &[u8], before| {
-                    self.as_leader.admission.on_mixed(
-                        channel,
-                        self.state.service(),
-                        command,
-                        before,
-                    );
-                };
-                allowance.offer(&mut mixer, applied, ingress, &request, message.payload, book)
+                let admission = &mut self.as_leader.admission;
+                let gate = Gate { admission, service: self.state.service(), channel };
+                allowance.offer(&mut mixer, applied, ingress, &request, message.payload, gate)
             });
             if offer == Offer::Declined {
                 if mixer.count() == 0 {

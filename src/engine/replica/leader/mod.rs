@@ -21,7 +21,7 @@ mod event_shares;
 mod held_calls;
 pub(crate) mod held_commands;
 mod intake;
-mod mixed;
+pub(crate) mod mixed;
 mod packed;
 pub(crate) mod paths;
 pub mod quorum;

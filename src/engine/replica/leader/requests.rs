@@ -19,7 +19,7 @@
 //! | Its session has the pipeline depth in the log | is refused | |
 //! | It has missed its deadline | expires | `deadlines.rs` |
 //! | Its session has no room in the queue of events | waits, or is refused if memory for requests is short | `event_room.rs` |
-//! | The service is slow, and the log has enough work | waits | `admission/mod.rs` |
+//! | The service or the command is slow, and the log has enough work | waits | `admission/mod.rs` |
 //! | The log has no room | is refused | |
 //!
 //! # Invariants
@@ -229,7 +229,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at)) {
             return Err(NotAppended::Refused(AnswerKind::NoQuorum));
         }
-        let room = self.pipeline_depth().saturating_sub(appended.0 - info.last.0);
+        let unapplied = appended.0 - info.last.0;
+        let room = self.pipeline_depth().saturating_sub(unapplied);
         if room == 0 {
             self.counters.back_pressure += 1;
             return Err(NotAppended::Refused(AnswerKind::BackPressure));
@@ -244,10 +245,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Err(NotAppended::Refused(AnswerKind::BackPressure))
             }
             0 => Err(NotAppended::AwaitsEvents),
-            room if self.as_leader.admission.is_active() => {
-                self.ask_admission(channel, command, room)
-            }
-            room => Ok(room),
+            room => self.ask_admission(now, channel, first, unapplied, room),
         }
     }
 

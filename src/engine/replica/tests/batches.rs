@@ -67,9 +67,12 @@ fn nodes_whose_batches_end_at_different_entries_agree_and_answer_in_order() {
 fn quick_commands_share_a_few_readings_of_the_clock() {
     let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
-    world.nodes[0].core.time_batches(ticking::<1>, false);
-    (1..=200).for_each(|number| _ = client.send(&command(number)).unwrap());
+    // The leader times the first commands of each kind in a batch of their own.
+    (1..=1000).for_each(|number| _ = client.send(&command(number)).unwrap());
     collect(&mut world, &mut client, 1);
+    world.nodes[0].core.time_batches(ticking::<1>, false);
+    (1001..=1200).for_each(|number| _ = client.send(&command(number)).unwrap());
+    collect(&mut world, &mut client, 1001);
     assert!((2..=12).contains(&READINGS.get()), "{}", READINGS.get());
 }
 

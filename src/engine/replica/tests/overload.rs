@@ -85,6 +85,62 @@ fn new_session_passes_the_backlog_of_another_which_keeps_the_service_busy() {
     }
 }
 
+/// The most entries that the leader has had in its log without applying them, until `poll` is done.
+fn deepest_log(world: &mut World, mut poll: impl FnMut(Nanos) -> bool) -> u64 {
+    let mut deepest = 0;
+    within(world, 2000, |world| {
+        let core = &world.nodes[0].core;
+        deepest = deepest.max(core.log.tail().sequence.0 - core.state.sequence().0);
+        poll(world.now)
+    });
+    deepest
+}
+
+#[test]
+fn first_burst_of_slow_commands_does_not_enter_the_log_whole() {
+    // The long commands travel alone.
+    for report in [&b"report"[..], &[b'r'; 4200]] {
+        let mut world = world(NEWEST_LEVEL, Faults::default());
+        let mut client = connect(&mut world, client_settings());
+        (0..100).for_each(|_| _ = client.send(b"order").unwrap());
+        within(&mut world, 100, |world| {
+            client.poll(world.now, |_| {});
+            client.unanswered() == 0
+        });
+        world.nodes[0].core.time_batches(slow_clock, false);
+        client.send(b"order").unwrap();
+        (0..250).for_each(|_| _ = client.send(report).unwrap());
+        let deepest = deepest_log(&mut world, |now| {
+            client.poll(now, |_| {});
+            client.unanswered() == 0
+        });
+        assert!(deepest < 50, "{deepest} of {} bytes", report.len());
+    }
+}
+
+#[test]
+fn first_burst_through_a_gateway_does_not_enter_the_log_whole() {
+    let mut world = world(NEWEST_LEVEL, Faults::default());
+    let settings = ClientSettings::new(GROUP, vec![address(0)], 9);
+    let mut gateway = Gateway::new(settings, network(&world)).unwrap();
+    let key = gateway.open(SessionOptions::default()).unwrap();
+    within(&mut world, 1000, |world| {
+        gateway.poll(world.now, |_, _| {});
+        gateway.state(key) == Some(ClientState::Open)
+    });
+    world.nodes[0].core.time_batches(slow_clock, false);
+    for _ in 0..200 {
+        gateway.send(key, b"report").unwrap();
+        // Single commands join mixed runs.
+        gateway.flush(world.now);
+    }
+    let deepest = deepest_log(&mut world, |now| {
+        gateway.poll(now, |_, _| {});
+        gateway.unanswered(key) == 0
+    });
+    assert!(deepest < 50, "{deepest}");
+}
+
 #[test]
 fn records_of_expiries_do_not_pile_up_before_other_commands() {
     let (mut world, mut client) = slow_world();
@@ -157,6 +213,9 @@ fn clients_behind_an_unmeasured_burst_know_that_the_leader_is_there() {
         calm.state() == ClientState::Open
     });
     let mut greedy = connect(&mut world, client_settings());
+    // The same kinds are quick at first.
+    (1..=1900).for_each(|number| _ = greedy.send(&command(number)).unwrap());
+    collect(&mut world, &mut greedy, 1);
     world.nodes[0].core.time_batches(slow_clock, false);
     (1..=1900).for_each(|number| _ = greedy.send(&command(number)).unwrap());
     within(&mut world, 100, |world| {

@@ -129,6 +129,25 @@ impl<'p> Iterator for Commands<'p> {
         self.rest.split_front(LENGTH_BYTES, 0..0);
         Some(command)
     }
+
+    #[inline]
+    fn nth(&mut self, mut skipped: usize) -> Option<Parts<'p>> {
+        while skipped > 0 {
+            // The commands whose lengths lie within one piece are skipped as one long command.
+            let mut bytes = self.first_bytes? as usize;
+            let piece = self.rest.front();
+            while skipped > 1
+                && let Some(length) = piece.get(bytes..).and_then(<[u8]>::first_chunk)
+            {
+                bytes += LENGTH_BYTES + u32::from_le_bytes(*length) as usize;
+                skipped -= 1;
+            }
+            self.first_bytes = u32::try_from(bytes).ok();
+            self.next()?;
+            skipped -= 1;
+        }
+        self.next()
+    }
 }
 
 /// Iterates over the rejection codes and replies in a payload. It ends before an impossible length.
@@ -193,6 +212,10 @@ mod tests {
                 let is_valid = Items(&items).are_exactly(count) && Items(&items).all(|it| it.len() <= longest);
                 prop_assert_eq!(commands.clone().are_exactly(count, longest), is_valid);
                 let each: Vec<Vec<u8>> = commands.clone().map(|it| it.flatten().copied().collect()).collect();
+                for place in 0..=each.len() {
+                    let rest: Vec<Vec<u8>> = commands.clone().skip(place).map(|it| it.flatten().copied().collect()).collect();
+                    prop_assert_eq!(&rest, &each[place..]);
+                }
                 prop_assert_eq!(each, Items(&items).collect::<Vec<_>>());
                 let mut copy = vec![0; commands.stored_bytes()];
                 commands.copy_to(&mut copy);

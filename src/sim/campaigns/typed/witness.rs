@@ -87,6 +87,9 @@ impl<M: Machine<Query = (), Answer = Contents> + Default> Service for Witness<M>
     fn text_form(&self) -> Option<&dyn TextForm> {
         self.machine.text_form()
     }
+    fn command_kind(&self, start: &[u8]) -> u32 {
+        self.machine.command_kind(start)
+    }
     fn begin(&mut self) {
         self.machine.begin();
     }

@@ -1,6 +1,6 @@
 //! The table of what commands cost. It has a row for each session, and one for all sessions together.
 //!
-//! A row has the mean of its recent commands, and the time of its last command of each kind.
+//! A row has the mean of its recent commands, and the time of its last commands of each kind.
 
 use super::kinds::{COLUMNS, Column};
 use super::window::{CHEAP_NS, QUEUE_NS, SAMPLE_NS};
@@ -15,6 +15,8 @@ const ENTRY_NS_MAX: u64 = 60 * Nanos::SECOND;
 const SURPRISE_NS: u64 = 10 * Nanos::MILLISECOND;
 /// One command raises its kind's cost by at most this factor, for the same reason.
 const RISE: u16 = 4;
+/// One command lowers it by at most this factor, because a slow kind may be refused quickly.
+const FALL: u16 = 2;
 /// A blend remembers about this many samples.
 const BLENDED: u64 = 8;
 /// The first sample of a blend counts at most these entries, because it may include an earlier burst.
@@ -98,6 +100,10 @@ impl Costs {
         *self = Self { kinds_us: self.kinds_us, ..Self::default() };
     }
 
+    pub(super) fn forget_kind(&mut self, column: Column) {
+        self.kinds_us[usize::from(column.0)] = 0;
+    }
+
     /// Counts `entries` that took `measured_ns` each. Returns the time to charge for all of them.
     pub(super) fn note(&mut self, entries: u64, measured_ns: u64) -> u64 {
         if self.last.entries == 0 {
@@ -134,7 +140,8 @@ impl Costs {
         let us = &mut self.kinds_us[usize::from(column.0)];
         let is_first = *us == 0;
         let most_us = if is_first { u16::MAX } else { us.saturating_mul(RISE) };
-        *us = (ns / Nanos::MICROSECOND).clamp(1, most_us.into()) as u16;
+        let least_us = (*us / FALL).max(1);
+        *us = (ns / Nanos::MICROSECOND).clamp(least_us.into(), most_us.into()) as u16;
         is_first
     }
 }

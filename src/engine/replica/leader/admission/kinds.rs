@@ -3,6 +3,7 @@
 use quorate_base::frame::keyed;
 use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_machine::service::{COMMAND_START_BYTES, Service};
+use quorate_transport::channel::pool::Parts;
 
 pub(super) const COLUMNS: usize = 128;
 /// A kind that finds so many columns taken shares one with another kind.
@@ -15,7 +16,15 @@ impl CommandKind {
     /// The bytes of a request's start that decide its kind.
     pub(crate) const BYTES: usize = LENGTH_BYTES + COMMAND_START_BYTES;
 
-    pub(crate) fn of(service: &impl Service, command: &[u8]) -> Self {
+    /// The kind of a command whose start may lie in several pieces.
+    pub(crate) fn of_parts(service: &impl Service, command: &Parts<'_>) -> Self {
+        let mut start = [0; COMMAND_START_BYTES];
+        let length = command.len().min(COMMAND_START_BYTES);
+        command.truncated(length).copy_to(&mut start[..length]);
+        Self(service.command_kind(&start).into())
+    }
+
+    pub(super) fn of(service: &impl Service, command: &[u8]) -> Self {
         let mut start = [0; COMMAND_START_BYTES];
         let length = command.len().min(COMMAND_START_BYTES);
         start[..length].copy_from_slice(&command[..length]);

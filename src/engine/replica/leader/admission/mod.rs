@@ -14,12 +14,11 @@
 //! | `KindFull` | more commands of its session and kind are timed | `pipeline.rs`, `kinds.rs` |
 //!
 //! A session that waits goes on in a *turn*, which passes the first two rules. Hellos, timers, results
-//! and the queries of other sessions need no turn. While the service is cheap, nothing is booked and
-//! nothing waits, so the first burst of slow commands enters whole. `requests.rs` lists the checks that
-//! come before these.
+//! and the queries of other sessions need no turn. When memory for requests is short, a turn's worth
+//! enters anyway. `requests.rs` lists the checks that come before these.
 //!
-//! Two paths pass these rules. When memory for requests is short, a turn's worth enters anyway. The first
-//! few commands of a gateway's session enter at the service's mean cost, whatever their kind (`mixed.rs`).
+//! While the service is cheap, the controller sleeps: nothing is booked and nothing waits. It wakes when
+//! the service's mean cost rises, or when a sample of a pipeline has a kind that may be slow (`watch.rs`).
 
 mod costs;
 mod kinds;
@@ -27,6 +26,7 @@ mod pipeline;
 mod shares;
 #[cfg(test)]
 mod tests;
+mod watch;
 mod window;
 
 use std::collections::VecDeque;
@@ -36,12 +36,13 @@ pub(super) use self::kinds::CommandKind;
 use self::kinds::{Column, Columns};
 use self::pipeline::Limits;
 use self::shares::{Payer, Shares};
+use self::watch::Watch;
+pub(super) use self::watch::{SAMPLE_STRIDE, UNSAMPLED_MAX};
 pub(super) use self::window::LogView;
 use self::window::{CHEAP_NS, QUEUE_NS, Window};
 use crate::apply::batch::Step;
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Nanos, Sequence, SessionId};
-use quorate_machine::service::Service;
 use quorate_transport::channel::table::ChannelIndex;
 
 /// The work that a session may append in one turn.
@@ -68,6 +69,7 @@ pub(crate) struct Admission {
     limits: Limits,
     shares: Shares,
     columns: Columns,
+    watch: Watch,
     /// The costs of all sessions' commands together.
     anybody: Costs,
     /// The unapplied entries through `booked_through`. An entry that is free has no payer.
@@ -88,6 +90,7 @@ impl Admission {
             limits: Limits::NONE,
             shares: Shares::new(channels),
             columns: Columns::default(),
+            watch: Watch::default(),
             anybody: Costs::default(),
             booked: VecDeque::with_capacity(BOOKED_MAX),
             booked_through: Sequence(0),
@@ -124,7 +127,10 @@ impl Admission {
         self.allowed.clear();
         let columns = next.take(ALLOWED_MAX).map(|kind| self.columns.find(kind));
         let mut columns = columns.inspect(|column| self.allowed.push(*column));
-        let cost_ns = |column| account.costs.kind_ns(column).or(self.anybody.kind_ns(column));
+        let cost_ns = |column| {
+            let anybodys_ns = self.anybody.kind_ns(column)?;
+            account.costs.kind_ns(column).or(Some(anybodys_ns))
+        };
         let count = fitting.and_then(|fitting| {
             account.pipeline.room(columns.by_ref().take(fitting as usize), cost_ns, self.limits)
         });
@@ -144,10 +150,19 @@ impl Admission {
         self.open_ns(tail).map_or(0, |ns| ns.div_ceil(self.limits.mean_ns.max(CHEAP_NS)))
     }
 
-    /// How many of those one session may have in the log.
-    #[inline(always)]
-    pub(super) fn open_depth(&self) -> u64 {
-        if self.is_active { self.limits.first_commands } else { u64::MAX }
+    /// Takes a sample while the controller sleeps: the command that is to follow the entry `before`, in
+    /// a pipeline of `depth` commands. Returns whether the controller must [wake](Self::wake) first.
+    pub(super) fn must_wake(&mut self, kind: CommandKind, before: Sequence, depth: u64) -> bool {
+        let column = self.columns.find(kind);
+        self.watch.is_suspect(column, self.anybody.kind_ns(column), before.next(), depth)
+    }
+
+    /// Wakes the controller, at least until the next `count` entries are timed.
+    pub(super) fn wake(&mut self, now: Nanos, log: LogView, count: u64) {
+        // The entries that the log has already are cheap.
+        self.booked_through = log.last;
+        self.watch.awake_through = Sequence(log.last.0 + count);
+        self.on_cycle(now, log);
     }
 
     /// The part of the window that is open to commands without a turn.
@@ -193,6 +208,7 @@ impl Admission {
         self.booked_through = Sequence(0);
         self.anybody.forget_mean();
         self.limits = Limits::NONE;
+        self.watch.awake_through = Sequence(0);
         self.window.stop_timing();
     }
 
@@ -211,7 +227,10 @@ impl Admission {
         }
         self.shares.forgive_if_none_waits();
         // Many cheap commands lower the mean, and must not let the slow ones beside them in.
-        self.is_active = mean_ns >= CHEAP_NS || work_ns > 0 || self.shares.has_waiting();
+        self.is_active = mean_ns >= CHEAP_NS
+            || work_ns > 0
+            || self.shares.has_waiting()
+            || log.applied < self.watch.awake_through;
         if !self.is_active {
             self.reset();
         }
@@ -236,21 +255,6 @@ impl Admission {
             self.booked.extend(columns.iter().map(|column| (Some(payer), *column)));
             self.shares.book(payer, columns.iter().copied(), self.limits);
         }
-    }
-
-    /// Books one of the [open commands](Self::open_commands), which follows the entry `before`.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn on_mixed(
-        &mut self,
-        channel: ChannelIndex,
-        service: &impl Service,
-        command: &[u8],
-        before: Sequence,
-    ) {
-        self.allowed.clear();
-        self.allowed.push(self.columns.find(CommandKind::of(service, command)));
-        self.on_appended(channel, 1, before.next());
     }
 
     /// Notes a record of expired commands that follows the entry `before`. It costs the service nothing.
@@ -278,7 +282,10 @@ impl Admission {
         let charges = self.is_active && leads;
         for step in steps.iter().filter(|_| charges) {
             self.settle(Sequence(step.first.0 - 1), 0);
-            self.settle(step.last, step.ns / (step.last.0 + 1 - step.first.0).max(1));
+            self.settle(step.last, step.entry_ns());
+        }
+        for column in steps.iter().flat_map(|step| self.watch.proved_wrong(*step)) {
+            self.anybody.forget_kind(column);
         }
         self.is_active |= self.window.note_batch(applied, ns);
         // A step of several entries would charge a cheap session for its slow neighbour.

@@ -9,7 +9,7 @@ use super::kinds::{COLUMNS, Column};
 use quorate_base::types::Nanos;
 
 /// The least limit, for a session and for a kind.
-const FIRST_COMMANDS_MIN: u64 = 4;
+pub(super) const FIRST_COMMANDS_MIN: u64 = 4;
 /// At the service's mean cost, a session's first commands may fill one part in this many of the window.
 const FIRST_PART: u64 = 8;
 /// Each timed command of a pipeline, except for the first, makes room for this many.
@@ -19,7 +19,7 @@ const GROWTH: u64 = 12;
 /// A session starts again once it has used less than half of its depth for this long.
 const MEMORY_NS: u64 = Nanos::SECOND;
 /// A kind that was never timed counts as at least this. A new kind that takes less has proved cheap.
-const NEW_KIND_NS: u64 = Nanos::MILLISECOND;
+pub(super) const NEW_KIND_NS: u64 = Nanos::MILLISECOND;
 
 /// What holds for all sessions in one duty cycle.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub(super) struct Limits {
     /// The cost of an entry whose sender was never timed.
     pub(super) mean_ns: u64,
     /// The limit of a session that starts. It is higher where a further commit would cost much time.
-    pub(super) first_commands: u64,
+    first_commands: u64,
 }
 
 impl Limits {

@@ -30,15 +30,40 @@ impl Rig {
         rig
     }
 
+    /// A controller that has timed nothing, and sleeps.
+    fn asleep() -> Self {
+        let admission = Admission::new(1, Mutants::default());
+        Self { admission, applied: Sequence(8), tail: Sequence(8) }
+    }
+
     fn cycle(&mut self) {
-        let log = LogView {
+        self.admission.on_cycle(Nanos(0), self.log());
+    }
+
+    fn must_wake(&mut self, kind: u64, depth: u64) -> bool {
+        self.admission.must_wake(CommandKind(kind), self.tail, depth)
+    }
+
+    /// Wakes the controller to time one command, and lets it fall asleep again.
+    fn time(&mut self, kind: u64, ns: u64) {
+        self.admission.wake(Nanos(0), self.log(), 1);
+        assert_eq!(self.offer(0, &[kind]), Ok(1));
+        self.cycle();
+        assert!(self.admission.is_active());
+        self.apply(ns);
+        self.admission.anybody.forget_mean();
+        self.cycle();
+        assert!(!self.admission.is_active());
+    }
+
+    fn log(&self) -> LogView {
+        LogView {
             applied: self.applied,
             last: self.tail,
             commit: Position(0),
             tail: Position(0),
             has_commands: true,
-        };
-        self.admission.on_cycle(Nanos(0), log);
+        }
     }
 
     /// Appends as many of these kinds as are allowed.
@@ -84,8 +109,10 @@ impl Rig {
     /// Puts commands into the log that pass no rule.
     fn force(&mut self, channel: u32, count: u64) {
         for _ in 0..count {
-            self.admission.on_mixed(ChannelIndex(channel), &Echo::new(), &[1], self.tail);
+            self.admission.allowed.clear();
+            self.admission.allowed.push(self.admission.columns.find(CommandKind(CANCEL)));
             self.tail = self.tail.next();
+            self.admission.on_appended(ChannelIndex(channel), 1, self.tail);
         }
     }
 
@@ -319,6 +346,53 @@ fn one_preempted_command_does_not_make_its_kind_slow() {
     };
     assert_eq!([0, 50 * MS].map(&mut cost_after), [1000, 4000]);
     assert_eq!([50 * MS; 7].map(cost_after)[6], 50 * MS);
+}
+
+#[test]
+fn one_quick_command_does_not_make_its_kind_cheap() {
+    let mut costs = Costs::default();
+    let cost_after = |ns| {
+        costs.note_kind(Column(1), ns);
+        costs.kind_ns(Column(1)).unwrap()
+    };
+    assert_eq!([20 * MS, 0, 0, 20 * MS].map(cost_after), [20 * MS, 10 * MS, 5 * MS, 20 * MS]);
+}
+
+#[test]
+fn sample_wakes_the_controller_only_if_a_pipeline_of_its_kind_could_fill_the_window() {
+    let mut rig = Rig::asleep();
+    assert_eq!([9, 10].map(|depth| rig.must_wake(CANCEL, depth)), [false, true]);
+    rig.time(CANCEL, 24 * Nanos::MICROSECOND);
+    assert!(!rig.must_wake(CANCEL, 8192));
+    rig.time(REPORT, 25 * Nanos::MICROSECOND);
+    assert_eq!([399, 400].map(|depth| rig.must_wake(REPORT, depth)), [false, true]);
+}
+
+#[test]
+fn entries_before_a_suspect_take_no_room() {
+    let mut rig = Rig::asleep();
+    rig.tail.0 += 5000;
+    rig.admission.wake(Nanos(0), rig.log(), 1);
+    assert!(rig.admission.booked.is_empty());
+    assert_eq!(rig.offer(0, &[REPORT; 9]), Ok(4));
+}
+
+#[test]
+fn quick_kind_is_timed_anew_once_its_own_sample_has_been_slow() {
+    let mut rig = Rig::asleep();
+    rig.time(REPORT, 0);
+    assert!(!rig.must_wake(REPORT, 250));
+    let sample = rig.tail.next();
+    let mut after_step = |entry, us| {
+        let step = Step { first: entry, last: entry, ns: us * Nanos::MICROSECOND };
+        rig.admission.on_applied(entry, step.ns, &[step], true);
+        rig.must_wake(REPORT, 250)
+    };
+    assert!(!after_step(sample.next(), 900));
+    assert!(!after_step(sample, 49));
+    assert!(after_step(sample, 50));
+    rig.admission.wake(Nanos(0), rig.log(), 1);
+    assert_eq!(rig.offer(0, &[REPORT; 9]), Ok(4));
 }
 
 fn limits_at(ms: u64) -> Limits {
