@@ -20,6 +20,8 @@ const DRAWS_WITH_KINDS: usize = 2;
 const PLAYS: u64 = 3;
 /// The seed of the first set-up whose nodes are always far apart.
 const FIRST_DISTANT_SEED: u64 = 301;
+/// The seed of the first set-up whose workers send only cheap commands.
+const FIRST_CHEAP_SEED: u64 = 401;
 const DESK: usize = 0;
 const TRADER: usize = 1;
 const FIRST_WORKER: usize = 2;
@@ -57,6 +59,15 @@ const NEW: [Kind; 7] = [
 ];
 /// The new traffic that has kinds which the leader has never timed.
 const UNTIMED: [Kind; 2] = [Kind::NewKinds, Kind::CheapThenSlow];
+/// The new traffic beside cheap workers.
+const BURSTS: [Kind; 6] = [
+    Kind::CheapBurst,
+    Kind::CheapStream,
+    Kind::NewKinds,
+    Kind::SlowBatch,
+    Kind::MixedBatch,
+    Kind::CheapThenSlow,
+];
 
 fn pick<T: Copy>(random: &mut Prng, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
@@ -148,6 +159,12 @@ impl SetUp {
         Self { nodes: 3, delay_us: 30_000, ..self }
     }
 
+    /// Leaves the service cheap, unless the desk makes it slow.
+    fn with_cheap_workers(self) -> Self {
+        let work = Traffic::new(ENDLESS, CHEAP_US, self.work.depth).with_pause(20_000);
+        Self { workers: self.workers.min(4), work, ..self }
+    }
+
     /// Returns the longest wait of the desk, of the trader and of any worker. The desk's cheap
     /// pipelined traffic counts as one wait, so that its throughput shows.
     fn play(&self, play: u64) -> [u64; 3] {
@@ -156,7 +173,7 @@ impl SetUp {
             Sessions::open(PLAYS * self.seed + play, self.nodes, self.delay_us, workers.end);
         sessions.has_kinds = self.has_kinds;
         sessions.start(TRADER, Traffic::new(ENDLESS, CHEAP_US, 1).with_pause(20_000));
-        // A service that has only been cheap takes commands in the order of their arrival.
+        // The leader learns the workers' cost before they all begin.
         sessions.start(FIRST_WORKER, Traffic::new(32, self.work.cost_us, 8));
         sessions.until(|it| it.is_done(FIRST_WORKER));
         workers.clone().for_each(|worker| sessions.start(worker, self.work));
@@ -244,7 +261,11 @@ fn no_session_waits_longer_than_recorded() {
     let untimed = PAST.into_iter().flat_map(|past| UNTIMED.map(|new| (past, new)));
     let distant = (FIRST_DISTANT_SEED..).zip(untimed);
     let distant = distant.map(|(seed, (past, new))| SetUp::draw(seed, past, new, true).far_apart());
-    let set_ups = set_ups.chain(distant);
+    let bursts = PAST.into_iter().flat_map(|past| BURSTS.map(|new| (past, new)));
+    let cheap = (FIRST_CHEAP_SEED..).zip(bursts);
+    let cheap =
+        cheap.map(|(seed, (past, new))| SetUp::draw(seed, past, new, true).with_cheap_workers());
+    let set_ups = set_ups.chain(distant).chain(cheap);
     let rows: Vec<_> = set_ups.flat_map(|set_up| set_up.rows()).collect();
     table::check("admission", &rows);
 }
