@@ -7,7 +7,7 @@ use zerocopy::FromZeros;
 
 use super::Clients;
 use crate::core::{Core, HelloBytes, Now};
-use crate::leader::mixed::Gate;
+use crate::leader::gate::Gate;
 use quorate_base::frame::run::mixed::Mixer;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;

@@ -6,7 +6,8 @@
 //! A command counts as appended once it has joined. So a run is appended before the function that
 //! began it does anything else, and that cannot fail: it is built in the log itself.
 
-use super::admission::{Admission, CommandKind, SAMPLE_STRIDE, UNSAMPLED_MAX};
+use super::admission::{SAMPLE_STRIDE, UNSAMPLED_MAX};
+use super::gate::Gate;
 use crate::clients::{Clients, Ingress};
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::payload::CommandPrefix;
@@ -31,27 +32,6 @@ pub(crate) struct Allowance {
     time: Timestamp,
     /// The entry before the run.
     tail: Sequence,
-}
-
-/// What admission needs for a command of one carried channel.
-pub(crate) struct Gate<'a, S> {
-    pub(crate) admission: &'a mut Admission,
-    pub(crate) service: &'a S,
-    pub(crate) channel: ChannelIndex,
-}
-
-impl<S: Service> Gate<'_, S> {
-    /// Whether the command may follow the entry `before`. If not, `requests.rs` finds the same reason.
-    #[cold]
-    #[inline(never)]
-    fn admits(&mut self, command: &Parts<'_>, before: Sequence, unapplied: u64) -> bool {
-        let kind = CommandKind::of_parts(self.service, command);
-        if self.admission.is_active() {
-            self.admission.allow(self.channel, before, core::iter::once(kind), false).is_ok()
-        } else {
-            !self.admission.must_wake(kind, before, unapplied + SAMPLE_STRIDE)
-        }
-    }
 }
 
 impl Allowance {

@@ -1,16 +1,16 @@
 //! Connects [admission](super::admission) to the client channels.
 
-use super::admission::{CommandKind, LogView, SAMPLE_STRIDE, UNSAMPLED_MAX, Wait};
+use super::admission::{LogView, UNSAMPLED_MAX, Wait};
+use super::gate::{Gate, Samples};
 use super::requests::{BURSTS_MAX, NotAppended};
 use crate::core::{Core, Now, Work};
 use crate::waits::Cause;
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{ClientSequence, Sequence, SessionId};
+use quorate_base::types::SessionId;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_transport::channel::message::{Request, RequestHeader};
+use quorate_transport::channel::message::RequestHeader;
 use quorate_transport::channel::packed::REQUEST_RUN;
-use quorate_transport::channel::pool::Parts;
 use quorate_transport::channel::table::ChannelIndex;
 use quorate_transport::stream::network::Network;
 
@@ -29,81 +29,24 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         unapplied: u64,
         room: u64,
     ) -> Result<u64, NotAppended> {
-        if !self.as_leader.admission.is_active() {
-            let count = if first.kind == REQUEST_RUN { first.run_commands() } else { 1 };
-            if unapplied + count <= UNSAMPLED_MAX {
-                return Ok(room.min(UNSAMPLED_MAX - unapplied));
-            }
-            if let Some(passed) = self.take_samples(now, channel, first, unapplied) {
-                return Ok(room.min(passed));
-            }
+        let is_asleep = !self.as_leader.admission.is_active();
+        let count = if first.kind == REQUEST_RUN { first.run_commands() } else { 1 };
+        if is_asleep && unapplied + count <= UNSAMPLED_MAX {
+            return Ok(room.min(UNSAMPLED_MAX - unapplied));
         }
-        self.ask_controller(channel, first.client_sequence(), room)
-    }
-
-    /// Samples a channel's commands from `first` on. Returns how many have passed, or `None` if they
-    /// have woken the controller.
-    #[inline(never)]
-    fn take_samples(
-        &mut self,
-        now: Now,
-        channel: ChannelIndex,
-        first: &RequestHeader,
-        unapplied: u64,
-    ) -> Option<u64> {
-        let admission = &mut self.as_leader.admission;
-        let service = self.state.service();
         let tail = self.log.tail().sequence;
         let lent = self.network.lent();
-        let mut passed = SAMPLE_STRIDE;
-        let suspect = if first.kind == REQUEST_RUN
-            && let Some(run) = self.clients.channels.front_request(channel, &lent)
-        {
-            let known = first.client_sequence.get() - run.client_sequence.get();
-            passed = run.run_commands() - known;
-            let commands = self.clients.packed(channel, &lent, &run, known);
-            let places = (0..passed).step_by(SAMPLE_STRIDE as usize);
-            places.zip(commands.step_by(SAMPLE_STRIDE as usize)).find_map(|(place, command)| {
-                let kind = CommandKind::of_parts(service, &command);
-                let before = Sequence(tail.0 + place);
-                admission.must_wake(kind, before, unapplied + passed).then_some(place)
-            })
-        } else {
-            let payload = self.clients.channels.front_payload(channel, &lent, first);
-            let kind = kind_of(service, first, &payload);
-            kind.filter(|kind| admission.must_wake(*kind, tail, unapplied + passed)).map(|_| 0)
-        };
-        let Some(place) = suspect else { return Some(passed) };
-        let log = log_view(self);
-        self.as_leader.admission.wake(now.at, log, place + 1);
-        None
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn ask_controller(
-        &mut self,
-        channel: ChannelIndex,
-        first: ClientSequence,
-        room: u64,
-    ) -> Result<u64, NotAppended> {
-        // The log has room to wait in. A refusal would make the client send everything again.
-        let must_drain = self.clients.is_short_of_input_memory();
-        let admission = &mut self.as_leader.admission;
         let service = self.state.service();
-        let tail = self.log.tail().sequence;
-        let lent = self.network.lent();
-        let front = self.clients.channels.front_request(channel, &lent);
-        let allowed = if let Some(run) = front.filter(|it| it.decode() == Request::Packed) {
-            let known = first.0.saturating_sub(run.client_sequence.get());
-            let commands = self.clients.packed(channel, &lent, &run, known);
-            let kinds = commands.map(|command| CommandKind::of_parts(service, &command));
-            admission.allow(channel, tail, kinds.take(room as usize), must_drain)
-        } else {
-            let messages = self.clients.channels.messages(channel, &lent);
-            let kinds = messages.map_while(|it| kind_of(service, &it.request(), &it.payload));
-            admission.allow(channel, tail, kinds.take(room as usize), must_drain)
-        };
+        if is_asleep {
+            let mut gate = Gate { admission: &mut self.as_leader.admission, service, channel };
+            let place = match gate.take_samples(&self.clients, &lent, first, tail, unapplied) {
+                Samples::Passed(count) => return Ok(room.min(count)),
+                Samples::Suspect(place) => place,
+            };
+            self.as_leader.admission.wake(now.at, log_view(self), place + 1);
+        }
+        let mut gate = Gate { admission: &mut self.as_leader.admission, service, channel };
+        let allowed = gate.allow(&self.clients, &lent, first.client_sequence(), tail, room);
         allowed.map_err(NotAppended::AwaitsTurn)
     }
 
@@ -120,8 +63,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[cold]
     #[inline(never)]
     pub(super) fn take_turns(&mut self, now: Now) -> usize {
-        let log = log_view(self);
-        self.as_leader.admission.on_cycle(now.at, log);
+        self.as_leader.admission.on_cycle(now.at, log_view(self));
         let mut requests = 0;
         for _ in 0..BURSTS_MAX {
             let tail = self.log.tail();
@@ -180,23 +122,5 @@ fn log_view(core: &Core<impl Network, impl SegmentMemory, impl Service>) -> LogV
         commit: core.commit.0,
         tail: core.log.tail().position,
         has_commands: core.as_leader.event_room.sent_in_flight(core.state.sequence()) > 0,
-    }
-}
-
-/// The kind of a request that is one command or one batch.
-fn kind_of(
-    service: &impl Service,
-    request: &RequestHeader,
-    payload: &Parts<'_>,
-) -> Option<CommandKind> {
-    match request.decode() {
-        Request::Command => Some(CommandKind::of_parts(service, payload)),
-        Request::Batch => {
-            let mut buffer = [0; CommandKind::BYTES];
-            let start = &mut buffer[..payload.len().min(CommandKind::BYTES)];
-            payload.truncated(start.len()).copy_to(start);
-            Some(CommandKind::of_batch(service, start, payload.len()))
-        }
-        _ => None,
     }
 }

@@ -213,7 +213,8 @@ mod tests {
                 prop_assert_eq!(commands.clone().are_exactly(count, longest), is_valid);
                 let each: Vec<Vec<u8>> = commands.clone().map(|it| it.flatten().copied().collect()).collect();
                 for place in 0..=each.len() {
-                    let rest: Vec<Vec<u8>> = commands.clone().skip(place).map(|it| it.flatten().copied().collect()).collect();
+                    let rest = commands.clone().skip(place);
+                    let rest: Vec<Vec<u8>> = rest.map(|it| it.flatten().copied().collect()).collect();
                     prop_assert_eq!(&rest, &each[place..]);
                 }
                 prop_assert_eq!(each, Items(&items).collect::<Vec<_>>());
