@@ -1,6 +1,6 @@
 //! Shows the kinds of a channel's next commands to [admission](super::admission).
 
-use super::admission::{Admission, CommandKind, SAMPLE_STRIDE, Wait};
+use super::admission::{Admission, CommandKind, SAMPLE_STRIDE, Wait, first_sample};
 use crate::clients::Clients;
 use quorate_base::types::{ClientSequence, Sequence};
 use quorate_machine::service::Service;
@@ -42,9 +42,11 @@ impl<S: Service> Gate<'_, S> {
         {
             let known = first.client_sequence.get() - run.client_sequence.get();
             count = run.run_commands() - known;
-            let commands = clients.packed(self.channel, lent, &run, known);
-            let places = (0..count).step_by(SAMPLE_STRIDE as usize);
-            places.zip(commands.step_by(SAMPLE_STRIDE as usize)).find_map(|(place, command)| {
+            let mut commands = clients.packed(self.channel, lent, &run, known);
+            let first_place = first_sample(tail, count);
+            (first_place..count).step_by(SAMPLE_STRIDE as usize).find_map(|place| {
+                // It skips the commands since the run's start, or since the last sample.
+                let command = commands.nth(place.min(SAMPLE_STRIDE - 1) as usize)?;
                 let kind = CommandKind::of_parts(self.service, &command);
                 let before = Sequence(tail.0 + place);
                 self.admission.must_wake(kind, before, unapplied + count).then_some(place)

@@ -44,6 +44,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Samples::Suspect(place) => place,
             };
             self.as_leader.admission.wake(now.at, log_view(self), place + 1);
+            // In a step with many cheap entries, the suspect would look cheap too.
+            self.applier.timing.time_each_entry(true);
         }
         let mut gate = Gate { admission: &mut self.as_leader.admission, service, channel };
         let allowed = gate.allow(&self.clients, &lent, first.client_sequence(), tail, room);
@@ -64,6 +66,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     pub(super) fn take_turns(&mut self, now: Now) -> usize {
         self.as_leader.admission.on_cycle(now.at, log_view(self));
+        self.applier.timing.time_each_entry(self.as_leader.admission.is_active());
         let mut requests = 0;
         for _ in 0..BURSTS_MAX {
             let tail = self.log.tail();

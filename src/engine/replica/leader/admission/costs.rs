@@ -13,10 +13,9 @@ const ENTRY_NS_MAX: u64 = 60 * Nanos::SECOND;
 /// An entry counts as at most this, plus twice the session's previous slow entry. A longer time is
 /// believed only when it recurs, because the thread may not have been running.
 const SURPRISE_NS: u64 = 10 * Nanos::MILLISECOND;
-/// One command raises its kind's cost by at most this factor, for the same reason.
-const RISE: u16 = 4;
-/// One command lowers it by at most this factor, because a slow kind may be refused quickly.
-const FALL: u16 = 2;
+/// One command changes its kind's cost by at most this factor, for the same reason, and because a
+/// command of a slow kind may be refused quickly.
+const CHANGE: u16 = 4;
 /// A blend remembers about this many samples.
 const BLENDED: u64 = 8;
 /// The first sample of a blend counts at most these entries, because it may include an earlier burst.
@@ -139,8 +138,8 @@ impl Costs {
     pub(super) fn note_kind(&mut self, column: Column, ns: u64) -> bool {
         let us = &mut self.kinds_us[usize::from(column.0)];
         let is_first = *us == 0;
-        let most_us = if is_first { u16::MAX } else { us.saturating_mul(RISE) };
-        let least_us = (*us / FALL).max(1);
+        let most_us = if is_first { u16::MAX } else { us.saturating_mul(CHANGE) };
+        let least_us = (*us / CHANGE).max(1);
         *us = (ns / Nanos::MICROSECOND).clamp(least_us.into(), most_us.into()) as u16;
         is_first
     }

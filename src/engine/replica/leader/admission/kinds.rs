@@ -8,6 +8,8 @@ use quorate_transport::channel::pool::Parts;
 pub(super) const COLUMNS: usize = 128;
 /// A kind that finds so many columns taken shares one with another kind.
 const PROBES: usize = 32;
+/// The factor of Fibonacci hashing, which spreads numbers that differ in any bits.
+pub(super) const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CommandKind(pub(super) u64);
@@ -59,8 +61,7 @@ impl Default for Columns {
 
 impl Columns {
     pub(super) fn find(&mut self, kind: CommandKind) -> Column {
-        // Fibonacci hashing spreads kinds that differ in any bits.
-        let home = (kind.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (64 - COLUMNS.ilog2())) as usize;
+        let home = (kind.0.wrapping_mul(GOLDEN) >> (64 - COLUMNS.ilog2())) as usize;
         let mut places = (home..home + PROBES).map(|place| place % COLUMNS);
         let own = places.find(|place| *self.0[*place].get_or_insert(kind) == kind);
         Column(own.unwrap_or(home) as u8)

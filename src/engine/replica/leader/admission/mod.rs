@@ -37,7 +37,7 @@ use self::kinds::{Column, Columns};
 use self::pipeline::Limits;
 use self::shares::{Payer, Shares};
 use self::watch::Watch;
-pub(super) use self::watch::{SAMPLE_STRIDE, UNSAMPLED_MAX};
+pub(super) use self::watch::{SAMPLE_STRIDE, UNSAMPLED_MAX, first_sample};
 pub(super) use self::window::LogView;
 use self::window::{CHEAP_NS, QUEUE_NS, Window};
 use crate::apply::batch::Step;

@@ -355,7 +355,7 @@ fn one_quick_command_does_not_make_its_kind_cheap() {
         costs.note_kind(Column(1), ns);
         costs.kind_ns(Column(1)).unwrap()
     };
-    assert_eq!([20 * MS, 0, 0, 20 * MS].map(cost_after), [20 * MS, 10 * MS, 5 * MS, 20 * MS]);
+    assert_eq!([32 * MS, 0, 0, 32 * MS].map(cost_after), [32 * MS, 8 * MS, 2 * MS, 8 * MS]);
 }
 
 #[test]
@@ -366,6 +366,15 @@ fn sample_wakes_the_controller_only_if_a_pipeline_of_its_kind_could_fill_the_win
     assert!(!rig.must_wake(CANCEL, 8192));
     rig.time(REPORT, 25 * Nanos::MICROSECOND);
     assert_eq!([399, 400].map(|depth| rig.must_wake(REPORT, depth)), [false, true]);
+}
+
+#[test]
+fn first_samples_meet_every_place_of_runs_that_follow_each_other() {
+    for count in [1, 2, 10, 256] {
+        let places = (0..500).map(|run| first_sample(Sequence(run * count), count));
+        let places: std::collections::BTreeSet<_> = places.collect();
+        assert!(places.iter().copied().eq(0..count.min(31)), "{count}: {places:?}");
+    }
 }
 
 #[test]

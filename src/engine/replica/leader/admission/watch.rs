@@ -3,7 +3,7 @@
 //! Finding every command's kind would cost a cheap service much of its rate, so the leader takes
 //! *samples* of each pipeline. A sample is suspect if a pipeline of its kind could fill the window.
 
-use super::kinds::{COLUMNS, Column};
+use super::kinds::{COLUMNS, Column, GOLDEN};
 use super::pipeline::{FIRST_COMMANDS_MIN, NEW_KIND_NS};
 use super::window::QUEUE_NS;
 use crate::apply::batch::Step;
@@ -11,10 +11,18 @@ use quorate_base::types::{Nanos, Sequence};
 
 /// A session may have this many commands in the log without a sample.
 pub(in crate::leader) const UNSAMPLED_MAX: u64 = FIRST_COMMANDS_MIN;
-/// Of its further commands, at least one in this many is a sample.
-pub(in crate::leader) const SAMPLE_STRIDE: u64 = 32;
+/// Of its further commands, one in this many is a sample. It is prime, so that the samples meet every
+/// part of a short pattern, such as pairs of an order and a report.
+pub(in crate::leader) const SAMPLE_STRIDE: u64 = 31;
 /// A kind is quick below this time. Such a command alone is too short to be timed.
 const QUICK_NS: u64 = 25 * Nanos::MICROSECOND;
+
+/// The place of the first sample in a run of `count` commands that is to follow `tail`. It looks random,
+/// because a client may begin every run with the same kind.
+pub(in crate::leader) fn first_sample(tail: Sequence, count: u64) -> u64 {
+    let random = tail.0.wrapping_mul(GOLDEN) >> u32::BITS;
+    (random * count.min(SAMPLE_STRIDE)) >> u32::BITS
+}
 
 #[derive(Debug)]
 pub(super) struct Watch {
