@@ -2,6 +2,7 @@
 
 use core::cell::Cell;
 
+use super::overload::{cheap_world, send_all};
 use super::runs::{LOSSY, client_settings, collect, command, connect, runs_in_log, world};
 use super::{Faults, World};
 use crate::apply::current_entry;
@@ -65,31 +66,35 @@ fn nodes_whose_batches_end_at_different_entries_agree_and_answer_in_order() {
 
 #[test]
 fn quick_commands_share_a_few_readings_of_the_clock() {
-    let mut world = world(NEWEST_LEVEL, Faults::default());
-    let mut client = connect(&mut world, client_settings());
-    // The leader times the first commands of each kind in a batch of their own.
-    (1..=1000).for_each(|number| _ = client.send(&command(number)).unwrap());
-    collect(&mut world, &mut client, 1);
+    let (mut world, mut client) = cheap_world();
     world.nodes[0].core.time_batches(ticking::<1>, false);
-    (1001..=1200).for_each(|number| _ = client.send(&command(number)).unwrap());
-    collect(&mut world, &mut client, 1001);
+    send_all(&mut world, &mut client, &[&b"order"[..]; 200]);
     assert!((2..=12).contains(&READINGS.get()), "{}", READINGS.get());
 }
 
 #[test]
 fn slowest_step_has_the_slow_entry() {
     for each_entry in [false, true] {
-        let mut world = world(NEWEST_LEVEL, Faults::default());
-        let mut client = connect(&mut world, client_settings());
+        let (mut world, mut client) = cheap_world();
         let slow = applied(&world) + 5;
         SLOW.set(slow);
         TIME.set(0);
         world.nodes[0].core.time_batches(one_slow_entry, each_entry);
-        (1..=100).for_each(|number| _ = client.send(&command(number)).unwrap());
-        collect(&mut world, &mut client, 1);
+        send_all(&mut world, &mut client, &[&b"order"[..]; 100]);
         let step = world.nodes[0].core.take_slowest_step();
         let entries = if each_entry { (slow, slow) } else { (slow - 3, slow + 4) };
         assert_eq!(((step.first.0, step.last.0), step.ns), (entries, Nanos::SECOND));
         assert_eq!(world.nodes[0].core.take_slowest_step().ns, 0);
     }
+}
+
+#[test]
+fn new_kind_after_many_cheap_commands_is_timed_by_itself() {
+    let (mut world, mut client) = cheap_world();
+    let slow = applied(&world) + 202;
+    SLOW.set(slow);
+    world.nodes[0].core.time_batches(one_slow_entry, false);
+    send_all(&mut world, &mut client, &[&[&b"order"[..]; 200][..], &[&b"report"[..]; 50]].concat());
+    let step = world.nodes[0].core.take_slowest_step();
+    assert_eq!((step.first.0, step.last.0), (slow, slow));
 }

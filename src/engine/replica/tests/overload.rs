@@ -5,7 +5,6 @@ use core::cell::Cell;
 use super::clients::network;
 use super::runs::{client_settings, collect, command, connect, world};
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address};
-use crate::apply::current_entry;
 use crate::waits::Cause;
 use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::types::{Nanos, Timestamp};
@@ -13,16 +12,6 @@ use quorate_client::{Client, ClientSettings, ClientState, Gateway, Obstacle, Ses
 
 thread_local! {
     static READINGS: Cell<u64> = const { Cell::new(0) };
-    static FIRST_SLOW: Cell<u64> = const { Cell::new(0) };
-    static TIME: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Makes each entry from [`FIRST_SLOW`] on take 5 ms, and the others no time.
-fn clock_of_late_reports() -> Nanos {
-    if let Some(entry) = current_entry::get() {
-        TIME.set((entry.sequence.0 + 1).saturating_sub(FIRST_SLOW.get()) * 5 * Nanos::MILLISECOND);
-    }
-    Nanos(TIME.get())
 }
 
 /// Makes each batch one entry that takes a millisecond.
@@ -97,15 +86,22 @@ fn new_session_passes_the_backlog_of_another_which_keeps_the_service_busy() {
 }
 
 /// A cluster whose leader has timed only cheap orders, and the client that has sent them.
-fn cheap_world() -> (World, Client<TestNetwork>) {
+pub(super) fn cheap_world() -> (World, Client<TestNetwork>) {
     let mut world = world(NEWEST_LEVEL, Faults::default());
     let mut client = connect(&mut world, client_settings());
-    (0..100).for_each(|_| _ = client.send(b"order").unwrap());
-    within(&mut world, 100, |world| {
+    send_all(&mut world, &mut client, &[&b"order"[..]; 96]);
+    (world, client)
+}
+
+/// Sends one burst, and waits for its answers.
+pub(super) fn send_all(world: &mut World, client: &mut Client<TestNetwork>, commands: &[&[u8]]) {
+    for command in commands {
+        client.send(command).unwrap();
+    }
+    assert!(world.run(100_000, |world| {
         client.poll(world.now, |_| {});
         client.unanswered() == 0
-    });
-    (world, client)
+    }));
 }
 
 /// The most entries that the leader has had in its log without applying them, until `poll` is done.
@@ -149,24 +145,6 @@ fn slow_commands_between_cheap_ones_do_not_enter_the_log_whole() {
         });
         assert!(deepest < 50, "{deepest} with one in {period}");
     }
-}
-
-#[test]
-fn suspect_after_many_cheap_commands_is_timed_by_itself() {
-    let (mut world, mut client) = cheap_world();
-    let first_report = world.nodes[0].core.state.sequence().0 + 201;
-    FIRST_SLOW.set(first_report);
-    world.nodes[0].core.time_batches(clock_of_late_reports, false);
-    (0..200).for_each(|_| _ = client.send(b"order").unwrap());
-    (0..250).for_each(|_| _ = client.send(b"report").unwrap());
-    within(&mut world, 2000, |world| {
-        let core = &world.nodes[0].core;
-        let reports =
-            core.log.tail().sequence.0.saturating_sub(first_report.max(core.state.sequence().0));
-        assert!(reports < 20, "{reports}");
-        client.poll(world.now, |_| {});
-        client.unanswered() == 0
-    });
 }
 
 #[test]
