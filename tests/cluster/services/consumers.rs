@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
+use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
@@ -61,6 +62,13 @@ fn lines_that_the_reader_of_stdout_has_not_read_are_printed_again() {
         node.args(["-c", r#"exec "$0" "$@" >&0"#]).arg(LEDGER.path()).stdin(writer);
         group.start_node_as(0, node, &[]);
         LEDGER.ok(&group, 0, &["send", "--timeout", "40"], &hold.repeat(2));
+        if number == 2 {
+            // A line that is read before the next one is written would be acknowledged.
+            eventually("a second line", || {
+                let bytes = socket2::SockRef::from(&reader).peek(&mut [MaybeUninit::uninit(); 8]);
+                (bytes.unwrap() == 8).then_some(()).ok_or_else(String::new)
+            });
+        }
         let (mut reader, mut text) = (fs::File::from(reader), [0; 5]);
         reader.read_exact(&mut text).unwrap();
         // A socket's count of unread bytes includes overhead, so its line is repeated too.
