@@ -133,6 +133,14 @@ mod tests {
     const DEFAULT: InitialDurability = InitialDurability { policy: DISK, is_default: true };
 
     #[test]
+    fn only_a_policy_with_both_roles_in_memory_needs_no_disk() {
+        let followers_only = Durability { leader: DurabilityLevel::Memory, ..DISK };
+        let memory = Durability { leader: DurabilityLevel::Memory, ..MIXED };
+        let needs = [DISK, MIXED, followers_only, memory].map(Durability::needs_disk);
+        assert_eq!(needs, [true, true, true, false]);
+    }
+
+    #[test]
     fn only_an_older_log_without_a_choice_has_followers_in_memory() {
         assert_eq!([LEVEL_10, LEVEL_11].map(|level| DEFAULT.at(level)), [MIXED, DISK]);
         assert_eq!(InitialDurability::chosen(DISK).at(LEVEL_10), DISK);

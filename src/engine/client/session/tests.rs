@@ -77,3 +77,11 @@ fn client_waits_while_the_feature_level_is_too_low() {
         assert_eq!((session.protocol.obstacle, session.is_open()), (obstacle, obstacle.is_none()));
     }
 }
+
+#[test]
+fn carrier_takes_no_request_before_it_is_open() {
+    let node = SocketAddr::from(([127, 0, 0, 1], 1));
+    let mut session = Session::new(ClientSettings::new(GroupId(1), vec![node], 1));
+    session.become_carrier();
+    assert!(!session.can_carry());
+}

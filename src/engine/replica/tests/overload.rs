@@ -157,6 +157,13 @@ fn first_burst_through_a_gateway_does_not_enter_the_log_whole() {
         gateway.poll(world.now, |_, _| {});
         gateway.state(key) == Some(ClientState::Open)
     });
+    for _ in 0..5 {
+        gateway.send(key, b"order").unwrap();
+        within(&mut world, 100, |world| {
+            gateway.poll(world.now, |_, _| {});
+            gateway.unanswered(key) == 0
+        });
+    }
     world.nodes[0].core.time_batches(slow_clock, false);
     for _ in 0..200 {
         gateway.send(key, b"report").unwrap();
@@ -167,7 +174,7 @@ fn first_burst_through_a_gateway_does_not_enter_the_log_whole() {
         gateway.poll(now, |_, _| {});
         gateway.unanswered(key) == 0
     });
-    assert!(deepest < 50, "{deepest}");
+    assert!(deepest < 25, "{deepest}");
 }
 
 #[test]
