@@ -159,7 +159,7 @@ impl SetUp {
         Self { nodes: 3, delay_us: 30_000, ..self }
     }
 
-    /// Leaves the service cheap, unless the desk makes it slow.
+    /// Makes the workers send only cheap commands, so that any slow ones come from one session.
     fn with_cheap_workers(self) -> Self {
         let work = Traffic::new(ENDLESS, CHEAP_US, self.work.depth).with_pause(20_000);
         Self { workers: self.workers.min(4), work, ..self }

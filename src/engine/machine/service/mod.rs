@@ -105,7 +105,7 @@ pub trait Service: Send {
     /// command's first byte. A typed service names its kinds by itself, and a wrapper of one should
     /// forward this method.
     ///
-    /// A leader whose service is slow estimates a command's cost from earlier ones of its kind. It
+    /// The leader estimates a command's cost from earlier ones of its kind. It
     /// tells about a hundred kinds apart. The result only decides how soon a command enters the log.
     ///
     /// `start` always has [`COMMAND_START_BYTES`] bytes: those of the command, and then zeros. They
