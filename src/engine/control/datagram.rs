@@ -158,3 +158,49 @@ impl Datagram {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use core::mem::discriminant;
+    use std::collections::HashSet;
+
+    use super::*;
+    use crate::message::{CONTROL_MAGIC, CONTROL_VERSION};
+    use quorate_base::prng::Prng;
+    use zerocopy::FromZeros;
+
+    const GROUP: GroupId = GroupId(5);
+
+    /// Each field is zero, small or large, because many decoders treat those differently.
+    fn drawn(random: &mut Prng, kind: u8) -> ControlDatagram {
+        let mut wire = ControlDatagram::new_zeroed();
+        for word in wire.as_mut_bytes().chunks_mut(size_of::<u64>()) {
+            let value = random.next_u64() & [0, 0xff, u64::MAX][random.below(3) as usize];
+            word.copy_from_slice(&value.to_le_bytes()[..word.len()]);
+        }
+        wire.magic.set(CONTROL_MAGIC);
+        wire.version = CONTROL_VERSION;
+        wire.kind = kind;
+        wire.group.set(GROUP.0);
+        wire.node.set(random.below(16) as u16);
+        wire.flags.set(random.next_u64() as u16);
+        wire
+    }
+
+    #[test]
+    fn datagrams_of_every_kind_cross_the_wire_unchanged_and_only_within_their_group() {
+        let mut random = Prng::new(1);
+        let mut variants = HashSet::new();
+        for kind in (0..64).cycle().take(64 * 400) {
+            let bytes = drawn(&mut random, kind);
+            let Ok(datagram) = Datagram::decode(bytes.as_bytes(), GROUP) else { continue };
+            let wire = datagram.encode(GROUP, Timestamp(0));
+            assert_eq!(Datagram::decode(wire.as_bytes(), GROUP), Ok(datagram));
+            assert_eq!(datagram.sender().0, bytes.node.get());
+            let foreign = Datagram::decode(wire.as_bytes(), GroupId(6));
+            assert_eq!(foreign, Err(ControlError::Group(GROUP)));
+            variants.insert(discriminant(&datagram));
+        }
+        assert_eq!(variants.len(), 9);
+    }
+}

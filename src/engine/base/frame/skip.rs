@@ -216,4 +216,15 @@ mod tests {
         assert!(skipped.contains(entry(7, 1)) && !skipped.contains(entry(7, 2)));
         assert!(!skipped.contains(entry(1009, 1)));
     }
+
+    #[test]
+    fn no_entry_is_added_beyond_the_limit() {
+        let entry = |sequence| EntryId { sequence: Sequence(sequence), ..EntryId::default() };
+        let last = SKIPPED_MAX as u64;
+        let entries = (1..last).map(entry).collect();
+        let mut skipped = Skipped { entries, newest: Sequence(last - 1) };
+        assert!(skipped.insert(entry(last)));
+        assert!(!skipped.insert(entry(last + 1)));
+        assert_eq!(skipped.entries().len(), SKIPPED_MAX);
+    }
 }

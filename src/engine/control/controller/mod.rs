@@ -30,6 +30,8 @@ mod admission;
 mod peers;
 mod requests;
 mod sites;
+#[cfg(test)]
+mod tests;
 mod tie_breakers;
 
 use core::sync::atomic::AtomicU64;
