@@ -183,7 +183,7 @@ mod tests {
         wire.kind = kind;
         wire.group.set(GROUP.0);
         wire.node.set(random.below(16) as u16);
-        wire.flags.set(random.next_u64() as u16);
+        wire.flags.set(random.next_u64() as u16 >> random.below(16));
         wire
     }
 

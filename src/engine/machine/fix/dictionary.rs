@@ -374,3 +374,26 @@ fn at(node: Node<'_, '_>, reason: impl Into<String>) -> DictionaryError {
     let line = node.document().text_pos_at(node.range().start).row;
     DictionaryError { line, reason: reason.into() }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The values to which the dictionary limits a field that has these attributes and children.
+    fn values(tag: u32, attributes: &str, children: &str) -> Result<Vec<Vec<u8>>> {
+        let xml = format!("<field name='Side' type='CHAR' {attributes}>{children}</field>");
+        let document = Document::parse(&xml).unwrap();
+        Ok(definition(document.root_element(), tag)?.values.into_iter().collect())
+    }
+
+    #[test]
+    fn field_is_limited_to_its_listed_values_unless_it_is_open() {
+        let listed = "<value enum='1'/><description/><value enum='2'/>";
+        assert_eq!(values(54, "", listed).unwrap(), [b"1", b"2"]);
+        assert_eq!(values(54, "allowOtherValues='N'", listed).unwrap(), [b"1", b"2"]);
+        assert_eq!(values(54, "allowOtherValues='Y'", listed), Ok(Vec::new()));
+        assert_eq!(values(tag::MSG_TYPE, "", listed), Ok(Vec::new()));
+        let error = values(54, "", "\n<value enum='\u{fffd}'/>").unwrap_err();
+        assert_eq!(error.line, 2);
+    }
+}

@@ -136,6 +136,18 @@ fn one_identity_cannot_take_the_whole_table() {
 }
 
 #[test]
+fn table_that_is_full_of_large_results_needs_only_the_reserved_memory() {
+    let mut keys = table();
+    let reserved = keys.store.capacity();
+    for key in 0..LIMIT as u64 {
+        let result = [7; quorate_base::limits::REPLY_CHUNK_BYTES + 1];
+        keys.insert(&command(key, key, 0), Sequence(1), Timestamp(0), Answer::Applied, &result);
+    }
+    assert_eq!(keys.shared_chunks, LIMIT);
+    assert_eq!(keys.store.capacity(), reserved);
+}
+
+#[test]
 fn deadline_stops_only_the_first_attempt() {
     let mut keys = table();
     let command = Keyed { deadline: Some(Timestamp(5)), ..command(1, 1, 0) };

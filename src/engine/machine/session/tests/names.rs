@@ -5,7 +5,8 @@ use crate::service::CloseReason;
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::holder::{Holder, HolderRecord};
 use quorate_base::frame::identities::{Action, Change, SessionCredential};
-use quorate_base::frame::levels::{LEVEL_6, LEVEL_7, LEVEL_8};
+use quorate_base::frame::keyed::{KeyItem, NAME_LEASE, expiry_record};
+use quorate_base::frame::levels::{LEVEL_6, LEVEL_7, LEVEL_8, LEVEL_11};
 use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::frame::payload::TermStart;
@@ -93,6 +94,31 @@ fn expired_name_opens_only_for_its_credential() {
     assert_eq!(log.open(10), Outcome::SessionsFull { nonce: 10 });
     log.order(1, 10);
     assert_eq!(log.last(10), Some(2));
+}
+
+#[test]
+fn only_a_name_with_a_lease_is_forgotten_and_only_once_it_is_unused() {
+    let lease = KeyItem::new(NAME_LEASE, 0);
+    let other_key = KeyItem::new([1; 16], 0);
+    for (items, is_open, is_kept) in [
+        (&[lease.as_bytes()][..], false, false),
+        (&[lease.as_bytes()], true, true),
+        (&[other_key.as_bytes()], false, true),
+        (&[b"order", lease.as_bytes()], false, true),
+    ] {
+        let mut log = cluster(LEVEL_11);
+        let id = log.order(1, 10);
+        log.send(Kind::CommandBatch, id, 2, 1, &batch(items));
+        if !is_open {
+            log.expire(id);
+        }
+        assert!(log.last(10).is_some());
+        for _ in 0..20 {
+            log.time += Nanos::SECOND;
+            log.step(Kind::GroupSetting, expiry_record(Nanos::SECOND).as_bytes());
+        }
+        assert_eq!(log.last(10).is_some(), is_kept, "{items:?}, open: {is_open}");
+    }
 }
 
 #[test]

@@ -376,6 +376,29 @@ mod tests {
     }
 
     #[test]
+    fn only_options_may_be_left_out_and_only_a_result_may_have_unknown_fields() {
+        #[derive(Serialize, Deserialize)]
+        struct Order {
+            size: u8,
+            note: Option<String>,
+        }
+        let mut schema = of_command::<Order>();
+        let mut expected = json!({
+            "type": "object",
+            "additionalProperties": false,
+            "properties": {
+                "size": { "type": "integer", "minimum": 0, "maximum": 255 },
+                "note": { "type": ["string", "null"] },
+            },
+            "required": ["size"],
+        });
+        assert_eq!(schema.to_json_schema()["$defs"]["Order"], expected);
+        schema.reply = schema.command.clone();
+        expected.as_object_mut().unwrap().shift_remove("additionalProperties");
+        assert_eq!(schema.to_json_schema()["$defs"]["Order"], expected);
+    }
+
+    #[test]
     fn changed_message_allows_each_form() {
         let mut schema = Schema { command: Shape::Type("command@2".into()), ..Schema::default() };
         schema.types.insert("command@2".into(), Shape::Bool);
