@@ -319,3 +319,27 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rig::leadership;
+
+    #[test]
+    fn late_answer_to_an_earlier_request_does_not_make_the_state_fresh() {
+        let fence = leadership(1);
+        let mut index = ReadIndex::new(7);
+        let answer = |index: &mut ReadIndex, number, commit| {
+            index.answered(number, Position(commit), fence);
+            index.advance(fence, Position(commit), true, Mutants::NONE);
+            index.known().map(|known| known.since)
+        };
+        let first = index.next_number();
+        index.open(Nanos(10), fence, None);
+        assert_eq!(answer(&mut index, first, 64), Some(Nanos(10)));
+        let second = index.next_number();
+        index.open(Nanos(20), fence, None);
+        assert_eq!(answer(&mut index, first, 64), Some(Nanos(10)));
+        assert_eq!(answer(&mut index, second, 128), Some(Nanos(20)));
+    }
+}

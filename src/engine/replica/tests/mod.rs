@@ -34,7 +34,7 @@ use core::net::SocketAddr;
 use zerocopy::IntoBytes;
 
 use super::core::Now;
-use quorate_base::link::{ControlToCore, CoreToControl, SyncToCore};
+use quorate_base::link::{ControlToCore, CoreEvent, CoreToControl, SyncToCore};
 use quorate_base::types::{
     Applied, Commit, CutEpoch, Durable, GroupId, NodeId, Position, Term, Timestamp,
 };
@@ -121,10 +121,7 @@ fn follower_truncates_a_conflicting_suffix_and_follows() {
         && world.nodes[0].core.log.tail().term == Term(3)));
     world.assert_equal_logs();
     let cut = |notice: &CoreToControl| {
-        matches!(
-            notice,
-            CoreToControl::Event(quorate_base::link::CoreEvent::Cut { entries: 1, .. })
-        )
+        matches!(notice, CoreToControl::Event(CoreEvent::Cut { entries: 1, .. }))
     };
     assert!(world.nodes[2].facts.iter().any(cut), "{:?}", world.nodes[2].facts);
 }
@@ -191,6 +188,25 @@ fn a_frame_that_was_corrupted_on_the_way_is_asked_for_again() {
     assert!(world.run(20_000, |world| world.all_applied()));
     world.assert_equal_logs();
     assert!(world.nodes[1].core.counters.bad_frames > 0);
+}
+
+#[test]
+fn follower_stops_asking_for_a_frame_that_always_arrives_corrupted() {
+    let mut world = World::new(3, Faults::default(), 8);
+    world.lead(1);
+    assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
+    world.append(1, 800);
+    let is_report = |fact: &&_| matches!(fact, CoreToControl::Event(CoreEvent::BadFrame { .. }));
+    let has_given_up = world.run(20_000, |world| {
+        for (.., to, bytes) in &mut world.wire.borrow_mut().flying {
+            if *to == address(1) && bytes.len() > 500 {
+                bytes[400] = 0xee;
+            }
+        }
+        world.nodes[1].facts.iter().filter(is_report).count() == 2
+    });
+    assert!(has_given_up, "the first bad frame is reported, and so is the last");
+    assert_eq!(world.nodes[1].core.counters.bad_frames, 17);
 }
 
 /// Makes every follower in a cluster of five miss the same datagram, repeatedly, and counts their NAKs.

@@ -2,10 +2,11 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use super::{Faults, GROUP, SEGMENT_BYTES, WINDOW_BYTES, World, address};
+use super::{Faults, GROUP, SEGMENT_BYTES, STEP_NS, WINDOW_BYTES, World, address};
 use crate::leader::paths::Paths;
-use quorate_transport::stream::datagram::{DatagramKind, parse};
+use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind, parse};
 use quorate_transport::stream::network::PathOptions;
+use quorate_transport::stream::path_mtu::PROBE_INTERVAL_NS;
 
 const LOOPBACK_BYTES: usize = 65_472;
 
@@ -83,6 +84,26 @@ fn random_loss_does_not_lower_the_datagram_size() {
             assert!(!has_shrunk(&world), "seed {seed}");
         }
     }
+}
+
+#[test]
+fn probe_restores_the_datagram_size_once_the_path_carries_it_again() {
+    const DATAGRAM_BYTES: usize = 1408;
+    let mut world = World::new(3, Faults::default(), 1);
+    world.wire.borrow_mut().body_bytes = DATAGRAM_BYTES - size_of::<DatagramHeader>();
+    let leader = &mut world.nodes[0].core;
+    leader.as_leader.paths =
+        Paths::new(&leader.settings, Some(PathOptions::new(DATAGRAM_BYTES, false)));
+    world.lead(1);
+    world.run(100, |_| false);
+    world.wire.borrow_mut().narrow.push(address(2));
+    append(&mut world, 1, 7000);
+    assert!(world.run(200_000, |world| world.all_applied()));
+    let is_restored = |world: &mut World| size_for_node_2(world) == DATAGRAM_BYTES;
+    let probe_steps = (PROBE_INTERVAL_NS * 3 / 2 / STEP_NS) as usize;
+    assert!(!world.run(probe_steps, is_restored));
+    world.wire.borrow_mut().narrow.clear();
+    assert!(world.run(probe_steps, is_restored));
 }
 
 #[test]

@@ -364,6 +364,24 @@ fn a_provisional_node_is_readmitted_by_an_entry_appended_after_it_came_back() {
 }
 
 #[test]
+fn leader_vouches_only_for_a_member_that_it_has_heard_and_that_has_lost_nothing() {
+    let mut world = World::new(5, Faults::default(), 27);
+    world.nodes[3].core.provisional = true;
+    world.wire.borrow_mut().cut_off.push(address(4));
+    world.lead(1);
+    world.run(2000, |_| false);
+    for (node, is_provisional) in [(2, false), (3, true), (4, true)] {
+        world.nodes[0].order(ControlToCore::Weigh { node: NodeId(node), to_vote: false });
+        world.run(10, |_| false);
+        let answer = world.nodes[0].facts.iter().rev().find_map(|notice| match notice {
+            CoreToControl::Weighed(progress) => Some((progress.node, progress.provisional)),
+            _ => None,
+        });
+        assert_eq!(answer, Some((NodeId(node), is_provisional)));
+    }
+}
+
+#[test]
 fn leadership_transfer_pauses_commands_until_it_is_cancelled() {
     let mut world = World::new(3, Faults::default(), 28);
     world.elect(1, &[0, 1, 2]);

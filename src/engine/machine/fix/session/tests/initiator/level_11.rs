@@ -129,3 +129,16 @@ fn repeated_command_does_not_ask_with_a_placeholder_twice_at_once() {
     assert!(!status_request(&mut line, PLACEHOLDER_CANCEL).contains("35=H"));
     assert!(line.wait(30_000).contains("|11=NONE|37=V"));
 }
+
+#[test]
+fn report_of_an_order_also_ends_its_copy_that_a_cancel_named_only_by_the_order_id() {
+    for (report, succeeds) in [("150=F|39=2", true), ("150=F|39=1", false)] {
+        let mut line = line(11, None);
+        line.send(&["35=D|11=X|55=A|54=1"]);
+        line.tell(&Command::CancelWith("35=F|11=c|37=V|55=A|54=1".into()));
+        line.operate(Action::Cancel);
+        line.receive_next("35=8|11=X|37=V|150=0|39=0");
+        line.receive_next(&format!("35=8|11=X|37=V|{report}"));
+        assert_eq!(line.has_succeeded(), succeeds, "{report}");
+    }
+}
