@@ -13,7 +13,7 @@ use quorate::subscribe::Subscriber;
 
 use super::{check, timed};
 use crate::commit::{connect, failed};
-use crate::distribution::Distribution;
+use crate::distribution::{Distribution, PERCENTILES};
 use crate::load::UNANSWERED_MAX;
 use crate::output::When;
 use crate::own_service::{command, sequence_of};
@@ -48,9 +48,10 @@ pub(super) fn measure(
 }
 
 impl Ends<'_> {
+    /// On a slow host it takes longer than `ns`, until there are enough samples for a median.
     fn send_for(&mut self, ns: u64) -> Result<Distribution, Failure> {
         let (mut times, end) = (Distribution::new(), Instant::now() + Duration::from_nanos(ns));
-        while Instant::now() < end {
+        while Instant::now() < end || times.count() < PERCENTILES[0].samples_min {
             times.record_ns(self.round_trip()?.as_nanos() as u64);
         }
         Ok(times)
