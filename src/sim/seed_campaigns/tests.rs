@@ -27,7 +27,7 @@ pub(super) fn parse(flags: &str) -> simulate::Args {
     Simulate::parse_from(iter::once("simulate").chain(flags.split_whitespace())).args
 }
 
-/// The third of each campaign that `.ci/run --quick` has chosen, from 0 to 2.
+/// The third of each campaign that `.ci/run` has chosen, from 0 to 2.
 fn chosen_third() -> Option<u64> {
     env::var("QUORATE_THIRD").ok().map(|third| third.parse::<u64>().expect("QUORATE_THIRD") % 3)
 }

@@ -1,4 +1,4 @@
-"""A pytest plugin that chooses about a third of the tests by their names, as .ci/run does with the cluster tests."""
+"""A pytest plugin that chooses about a third of the tests by their names, for the checks of a merge."""
 
 import zlib
 from pathlib import Path
