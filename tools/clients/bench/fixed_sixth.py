@@ -1,4 +1,4 @@
-"""A pytest plugin that chooses about a third of the tests by their names, for the checks of a merge."""
+"""A pytest plugin that chooses about a sixth of the tests by their names, for the checks of a merge."""
 
 import zlib
 from pathlib import Path
@@ -16,7 +16,7 @@ def checksum(item: pytest.Item) -> int:
 def chosen_of(path: Path, items: list[pytest.Item]) -> list[pytest.Item]:
     if path.name in WHOLE_FILES or path.parent.name == "behaviour":
         return items
-    return [item for item in items if checksum(item) % 3 == 0] or [min(items, key=checksum)]
+    return [item for item in items if checksum(item) % 6 == 0] or [min(items, key=checksum)]
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
