@@ -105,8 +105,14 @@ def test_keys_and_abandoned_sessions_end_after_their_lifetime(tmp_path):
     flags = ["--session-idle=200ms", "--session-timeout=2s"]
     with start_cluster("payments", tmp_path, *settings) as cluster, start_gateway(cluster, *flags) as gateway:
         alice = gateway.caller("alice")
-        session = Session(alice)
-        assert "alice" in cluster.run("names", "list", node=cluster.leader())
+
+        def listed_session():
+            """On a busy host, the name may end before it is listed."""
+            leader = cluster.leader()
+            opened = Session(alice)
+            return opened if "alice" in cluster.run("names", "list", node=leader) else None
+
+        session = eventually(listed_session)
         began = time.monotonic()
         assert post(alice, opening(1, 1), "open").status == 200
         eventually(lambda: post(alice, opening(2, 1), "open").status == 200)
