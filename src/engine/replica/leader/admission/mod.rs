@@ -11,11 +11,11 @@
 //! | `OthersFirst` | its session has used the least time of all that wait | `shares.rs` |
 //! | `WindowFull` | the booked entries cost less than the window | `window.rs`, `costs.rs` |
 //! | `SlowStart` | more commands of its session are timed | `pipeline.rs` |
-//! | `KindFull` | more commands of its session and kind are timed | `pipeline.rs`, `kinds.rs` |
+//! | `KindFull` | fewer commands of its session and kind are booked | `pipeline.rs`, `kinds.rs` |
 //!
-//! A session that waits goes on in a *turn*, which passes the first two rules. Hellos, timers, results
-//! and the queries of other sessions need no turn. When memory for requests is short, a turn's worth
-//! enters anyway. `requests.rs` lists the checks that come before these.
+//! A session that waits goes on in a *turn*. That begins when the window has room, and may overfill it.
+//! Hellos, timers, results and the queries of other sessions need no turn. While memory for requests is
+//! short, no command waits. `requests.rs` lists the checks that come before these.
 //!
 //! While the service is cheap, the controller sleeps: nothing is booked and nothing waits. It wakes when
 //! the service's mean cost rises, or when a sample of a pipeline has a kind that may be slow (`watch.rs`).
@@ -77,8 +77,8 @@ pub(crate) struct Admission {
     booked_through: Sequence,
     /// The commands that [`Self::allow`] has allowed last.
     allowed: Vec<Column>,
-    /// The session whose request is being taken has its turn.
-    is_in_turn: bool,
+    /// The session that has its turn. A mixed run that it begins may take other sessions' commands too.
+    in_turn: Option<SessionId>,
     mutants: Mutants,
 }
 
@@ -95,7 +95,7 @@ impl Admission {
             booked: VecDeque::with_capacity(BOOKED_MAX),
             booked_through: Sequence(0),
             allowed: Vec::with_capacity(ALLOWED_MAX),
-            is_in_turn: false,
+            in_turn: None,
             mutants,
         }
     }
@@ -105,8 +105,8 @@ impl Admission {
         self.is_active
     }
 
-    /// How many of a channel's `next` commands may follow `tail`. With `must_drain`, a turn's worth
-    /// may enter where they would all wait.
+    /// How many of a channel's `next` commands may follow `tail`. With `must_drain`, each call
+    /// allows a turn's worth where they would all wait.
     pub(super) fn allow(
         &mut self,
         channel: ChannelIndex,
@@ -120,7 +120,7 @@ impl Admission {
         let account = self.shares.account(payer);
         let turn = (TURN_NS / account.costs.entry_ns()).max(1);
         let fitting = match account.costs.weight_ns() {
-            _ if self.is_in_turn => Ok(turn),
+            _ if self.in_turn == Some(account.session) => Ok(turn),
             0 => open_ns.map(|_| u64::MAX),
             weight_ns => open_ns.map(|ns| ns.div_ceil(weight_ns)),
         };
@@ -188,13 +188,12 @@ impl Admission {
     /// Begins the turn of the waiting session with the least usage, if the window has room.
     pub(super) fn begin_turn(&mut self, tail: Sequence) -> Option<SessionId> {
         let has_room = self.work_ns(tail) < self.limits.window_ns;
-        let session = if has_room { self.shares.pop() } else { None };
-        self.is_in_turn = session.is_some();
-        session
+        self.in_turn = if has_room { self.shares.pop() } else { None };
+        self.in_turn
     }
 
     pub(super) fn end_turn(&mut self) {
-        self.is_in_turn = false;
+        self.in_turn = None;
     }
 
     /// Up to `count` of the waiting sessions. Each call goes on where the last one has stopped.
@@ -202,7 +201,7 @@ impl Admission {
         self.shares.visit_waiting(count)
     }
 
-    /// Forgets what waits and what is booked. The service's mean stays, because a follower measures it too.
+    /// Forgets what waits and what is booked. The window's mean stays, because a follower measures it too.
     pub(super) fn reset(&mut self) {
         self.shares.clear(self.booked.drain(..).filter_map(|(payer, _)| payer));
         self.booked_through = Sequence(0);

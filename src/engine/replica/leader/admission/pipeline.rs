@@ -137,7 +137,8 @@ impl Pipeline {
         self.start.earned = self.start.timed.saturating_sub(1) * factor;
     }
 
-    /// Notes that commands of `entry_ns` each were the first of `count` kinds.
+    /// Notes that commands of `entry_ns` each were the first of `count` kinds. Any slow command
+    /// ends the trust in the session's new kinds.
     pub(super) fn note_new_kinds(&mut self, count: u32, entry_ns: u64) {
         let is_cheap = entry_ns < NEW_KIND_NS;
         self.start.new_kinds = if is_cheap { self.start.new_kinds + count } else { 0 };

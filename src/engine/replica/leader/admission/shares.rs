@@ -29,7 +29,7 @@ const HELD: Nanos = Nanos(u64::MAX - 1);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Account {
-    session: SessionId,
+    pub(super) session: SessionId,
     /// It changes with the session.
     tenancy: u16,
     pub(super) costs: Costs,
@@ -113,7 +113,7 @@ impl Shares {
         }
     }
 
-    /// Gives a channel's account to `session`. A session that only reconnects keeps the account that it has.
+    /// Gives a channel's account to `session`. A session that gets its earlier channel again keeps the account.
     pub(super) fn open(&mut self, channel: ChannelIndex, session: SessionId, limits: Limits) {
         if self.accounts[channel.0 as usize].session == session {
             return;

@@ -141,6 +141,16 @@ fn each_wait_has_its_reason() {
 }
 
 #[test]
+fn turn_lets_only_its_own_session_pass_a_full_window() {
+    let mut rig = Rig::new(3);
+    rig.join(0);
+    assert_eq!(rig.admission.begin_turn(rig.tail), Some(SessionId(1)));
+    rig.force(2, 20);
+    assert_eq!(rig.offer(1, &[CANCEL]), Err(Wait::WindowFull));
+    assert_eq!(rig.offer(0, &[CANCEL]), Ok(1));
+}
+
+#[test]
 fn session_whose_kind_is_full_gets_no_turn_until_a_command_is_timed() {
     let mut rig = Rig::new(1);
     rig.force(0, 1);
@@ -290,7 +300,7 @@ fn other_sessions_vouch_for_a_kind_until_the_session_has_its_own_time() {
     rig.apply(0);
     assert_eq!(rig.offer(0, &[REPORT; 6]), Ok(6));
     rig.admission.settle(Sequence(rig.tail.0 - 5), 20 * MS);
-    rig.admission.is_in_turn = true;
+    rig.admission.in_turn = Some(SessionId(1));
     assert_eq!(rig.offer(0, &[REPORT]), Err(Wait::KindFull));
 }
 

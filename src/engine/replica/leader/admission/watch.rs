@@ -1,7 +1,8 @@
 //! Guards the log against a burst of slow commands while the controller sleeps.
 //!
 //! Finding every command's kind would cost a cheap service much of its rate, so the leader takes
-//! *samples* of each pipeline. A sample is suspect if a pipeline of its kind could fill the window.
+//! *samples* of each pipeline. A sample is suspect if its kind is not quick, and a pipeline of that kind
+//! could fill the window.
 
 use super::kinds::{COLUMNS, Column, GOLDEN};
 use super::pipeline::{FIRST_COMMANDS_MIN, NEW_KIND_NS};
