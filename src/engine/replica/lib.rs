@@ -20,7 +20,7 @@
 //! |---|---|---|---|
 //! | Receive it on the client's channel | leader | `clients/mod.rs` | `Clients::on_channel_datagram` |
 //! | Decode the request | leader | `leader/requests.rs` | `take_front` |
-//! | Check its session and number | leader | `leader/requests.rs` | `admit` |
+//! | Check it; that file lists all reasons to refuse it or to make it wait | leader | `leader/requests.rs` | `admit` |
 //! | Make it wait, if the service is slow | leader | `leader/admission/mod.rs` | `Admission::allow` |
 //! | Append packed commands as one frame, a *run* | leader | `leader/packed.rs` | `take_packed`, `append_packed` |
 //! | Or append single commands, one frame each | leader | `leader/requests.rs` | `append_commands` |

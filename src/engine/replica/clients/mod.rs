@@ -849,9 +849,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes client requests, writes outstanding answers and expires sessions. Returns the number of
     /// requests taken.
     pub(super) fn serve_clients(&mut self, now: Now) -> usize {
-        let transfer_target = matches!(&self.work, Work::Leader(leading) if leading.pauses());
+        let is_paused = matches!(&self.work, Work::Leader(leading) if leading.pauses());
         let is_held = self.work.holds_intake(now.at, self.log.tail().position, self.shared.words());
-        let work = if is_held || transfer_target { 0 } else { self.take_requests(now) };
+        let work = if is_held || is_paused { 0 } else { self.take_requests(now) };
         if !self.clients.gateways.is_empty() {
             self.empty_gateways(now);
         }
@@ -862,7 +862,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.clients.settle_owed(&self.state);
         }
         let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
-        if now.at >= self.clients.expiry_at && opened && !transfer_target {
+        if now.at >= self.clients.expiry_at && opened && !is_paused {
             self.check_sessions(now);
         }
         work

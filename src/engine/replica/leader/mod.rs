@@ -190,7 +190,7 @@ impl Leading {
         &self.others[..peers]
     }
 
-    /// Whether commands are paused for a leadership transfer or a cluster stop.
+    /// Whether commands are paused for a leadership transfer, a cluster stop or the skip of an entry.
     pub(super) fn pauses(&self) -> bool {
         self.is_leaving() || self.awaits_skip
     }

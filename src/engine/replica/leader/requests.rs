@@ -13,14 +13,17 @@
 //! |---|---|---|
 //! | The leader is handing over or stopping, or awaits a skip | waits, with all other requests | `mod.rs` |
 //! | The log grows faster than the intake limit | waits, with all other requests | `intake.rs` |
-//! | Its session is unknown or closing | is refused or dropped | |
-//! | It is in the log already | is dropped | |
+//! | Its session is unknown | is refused | |
+//! | It is in the log already, or its session is closing | is dropped | |
 //! | It skips a number, is too long, or finds no quorum | is refused | |
 //! | Its session has the pipeline depth in the log | is refused | |
 //! | It has missed its deadline | expires | `deadlines.rs` |
-//! | Its session has no room in the queue of events | waits, or is refused if memory for requests is short | `event_room.rs` |
+//! | Its session's possible events have no room | waits, or is refused if memory for requests is short | `event_room.rs` |
 //! | The service or the command is slow, and the log has enough work | waits | `admission/mod.rs` |
 //! | The log has no room | is refused | |
+//!
+//! The followers hold a command back only through the quorum and the intake limit. Admission looks at the
+//! leader's service alone, and a slow commit widens its window.
 //!
 //! # Invariants
 //!
