@@ -106,7 +106,8 @@ fn opens_in_a_browser(folder: &Path, page: &str) {
 #[test]
 fn a_command_that_nobody_sent_fails_the_run() {
     let folder = new_folder();
-    let mut run = soak(&folder, &["--kinds", "calm", "--minutes", "0.08"]);
+    // The first check after the stray command ends the run, however late that command arrives.
+    let mut run = soak(&folder, &["--kinds", "calm", "--minutes", "2"]);
     let mut rows = BufReader::new(run.stdout.take().expect("a pipe")).lines();
     // The first interval is over: there is a group, somewhere in the folder.
     let row = |line: &String| {
