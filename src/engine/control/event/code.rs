@@ -534,8 +534,8 @@ catalogue! {
         "A site switch has made no progress for 10 s."
         "Start the target site's members, or switch back.",
     1480 SCHEMA_REFUSED Error
-        "This build's types cannot read the service's data. The node stops or does not start."
-        "Correct the named type.",
+        "This build cannot read the service's data, or is unsafe. The node stops or does not start."
+        "Correct what the message names.",
     1481 SCHEMA_RISK Warning
         "A type of the service can lose data, or lacks a recorded part."
         "Correct the named type.",
