@@ -18,7 +18,7 @@
 //! | It skips a number, is too long, or finds no quorum | is refused | |
 //! | Its session has the pipeline depth in the log | is refused | |
 //! | It has missed its deadline | expires | `deadlines.rs` |
-//! | Its session's possible events have no room | waits, or is refused if memory for requests is short | `event_room.rs` |
+//! | The queue of events might overflow | waits, or is refused if memory for requests is short | `event_room.rs` |
 //! | The service or the command is slow, and the log has enough work | waits | `admission/mod.rs` |
 //! | The log has no room | is refused | |
 //!
