@@ -177,6 +177,13 @@ impl Line {
         self.patience.is_some()
     }
 
+    #[inline]
+    fn note_progress(&mut self) {
+        if let Some(patience) = &mut self.patience {
+            patience.note_progress();
+        }
+    }
+
     /// Whether the result of `operation` is a takeover.
     fn takes_over(&self, operation: &Operation) -> bool {
         matches!(
@@ -251,6 +258,7 @@ impl Line {
                     self.session.flights(request).push_back(flight);
                 }
                 Ok(Step::Done(response)) => {
+                    self.note_progress();
                     if matches!(operation, Operation::Close | Operation::EndSession)
                         && self.is_named()
                         && self.stop.is_none_or(StopCause::keeps_session)
@@ -531,9 +539,7 @@ impl Line {
     pub(super) fn hear(&mut self, answer: &Answer<'_>) {
         self.session.gate.hear(answer);
         self.session.key_gate.hear(answer);
-        if let Some(patience) = &mut self.patience {
-            patience.note_answer();
-        }
+        self.note_progress();
         if answer.outcome == Outcome::Unknown {
             return; // the session is ending, and `end_session` knows why
         }

@@ -7,7 +7,7 @@ const CHECKS: u64 = 4;
 
 pub(super) struct Patience {
     timeout_ns: u64,
-    /// The first of the checks in a row that found requests waiting, and none answered.
+    /// The first of the checks in a row that found requests waiting, and none completed.
     since: Option<Nanos>,
 }
 
@@ -17,11 +17,11 @@ impl Patience {
     }
 
     #[inline]
-    pub(super) fn note_answer(&mut self) {
+    pub(super) fn note_progress(&mut self) {
         self.since = None;
     }
 
-    /// Returns whether requests have waited for the whole timeout without an answer.
+    /// Returns whether requests have waited for the whole timeout without progress.
     pub(super) fn check(&mut self, now: Nanos, is_waiting: bool) -> bool {
         self.since = is_waiting.then(|| self.since.unwrap_or(now));
         self.since.is_some_and(|since| now.since(since) >= self.timeout_ns)

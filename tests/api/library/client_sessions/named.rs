@@ -1,6 +1,6 @@
 //! Sessions that a program opens with a name.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate::Client;
 use quorate::client::{
@@ -72,7 +72,9 @@ fn named_session_waits_out_an_outage_unless_the_program_gives_up() {
     // This takes the timeout, so the others have passed theirs too.
     let lost = closing.execute(b"lost");
     closing.close().wait().unwrap();
-    assert!(matches!(lost.wait(), Err(ClientError::Unknown)));
+    // On a busy host, the client can notice the outage before it sends the command.
+    let lost = lost.wait();
+    assert!(matches!(lost, Err(ClientError::Unknown | ClientError::NotSent(_))), "{lost:?}");
     let unanswered = patient.with_timeout(Duration::from_millis(200)).query(b"").wait();
     assert!(unanswered.is_err());
 
@@ -81,6 +83,25 @@ fn named_session_waits_out_an_outage_unless_the_program_gives_up() {
     let (late, _): (Client, _) = opening.wait().unwrap();
     late.execute(b"two").wait().unwrap();
     assert_eq!(holder.execute(b"still mine").wait().unwrap(), b"still mine");
+}
+
+#[test]
+fn long_wait_for_the_session_does_not_shorten_the_wait_for_its_first_command() {
+    let node = Node::start();
+    let mut config = node.relayed();
+    config.timeout = Duration::from_millis(400);
+    node.relay.set_up(false);
+    let opening = Client::open_session(config.clone(), "late");
+    std::thread::sleep(2 * config.timeout);
+    node.relay.set_up(true);
+    let (client, _): (Client, _) = opening.wait().unwrap();
+
+    node.relay.set_up(false);
+    let sent_at = Instant::now();
+    let command = client.execute(b"last");
+    client.close().wait().unwrap();
+    assert!(command.wait().is_err());
+    assert!(sent_at.elapsed() >= config.timeout / 2, "after {:?}", sent_at.elapsed());
 }
 
 #[test]
