@@ -390,6 +390,12 @@ impl<N: Network> Client<N> {
     pub fn deadline(&self) -> Nanos {
         self.session.deadline()
     }
+    /// The first deadline that is worth staying awake for. The others may be missed by a late wake-up.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sharp_deadline(&self) -> Nanos {
+        self.session.sharp_deadline()
+    }
 
     /// Stops accepting requests, and closes the session once all are answered. Keep polling until
     /// [`ClientState::Closed`]. A named session reaches that state only once the cluster has applied

@@ -6,6 +6,7 @@
 mod answers;
 mod connect;
 mod core;
+mod detour;
 mod gateway;
 mod gather;
 mod history;

@@ -11,7 +11,7 @@ use core::net::SocketAddr;
 use zerocopy::IntoBytes;
 
 use quorate_base::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
-use quorate_base::types::{Leadership, Nanos};
+use quorate_base::types::{Leadership, Nanos, SessionId};
 use quorate_transport::ChannelEnd;
 use quorate_transport::channel::redirect::parse_redirect;
 use quorate_transport::stream::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
@@ -111,13 +111,8 @@ impl Scout {
         network: &mut impl Network,
     ) {
         self.asked_at = Some(now);
-        let channel = ChannelHeader { session: end.session().0.into(), epoch: end.epoch().into() };
-        let mut header = *template;
-        header.kind = DatagramKind::Heartbeat as u8;
-        header.flags |= FLAG_LANE;
-        for member in members.iter().filter(|member| **member != end.peer()) {
-            network.send(Destination::Address(*member), &header, channel.as_bytes(), &[]);
-        }
+        let others = members.iter().copied().filter(|member| *member != end.peer());
+        ask_about_channel(end.session(), end.epoch(), others, template, network);
     }
 
     /// Whether other members may send datagrams about this channel.
@@ -142,6 +137,23 @@ impl Scout {
             DatagramKind::Refuse => Some(from),
             _ => None,
         }
+    }
+}
+
+/// Sends an empty heartbeat of a channel to `nodes`. One that does not serve the channel redirects or refuses.
+pub(super) fn ask_about_channel(
+    session: SessionId,
+    epoch: u64,
+    nodes: impl Iterator<Item = SocketAddr>,
+    template: &DatagramHeader,
+    network: &mut impl Network,
+) {
+    let channel = ChannelHeader { session: session.0.into(), epoch: epoch.into() };
+    let mut header = *template;
+    header.kind = DatagramKind::Heartbeat as u8;
+    header.flags |= FLAG_LANE;
+    for node in nodes {
+        network.send(Destination::Address(node), &header, channel.as_bytes(), &[]);
     }
 }
 

@@ -4,6 +4,7 @@
 mod carrier;
 mod deadlines;
 mod delivery;
+mod direct;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use zerocopy::FromBytes;
 
 use super::connect::{Ask, Search};
 use super::core::Claim;
+use super::detour::{Detour, NO_SESSION};
 use super::gather::Gather;
 use super::history::SeenHistory;
 use super::obstacle::Obstacle;
@@ -79,8 +81,8 @@ pub(super) struct Session {
     pub(super) no_quorum: Option<Nanos>,
     /// Since when the leader has reported that it has no space.
     pub(super) no_space: Option<Nanos>,
-    /// The leader has asked for the unanswered requests on a new channel. Until this time, the program does not
-    /// see that as a lost connection.
+    /// The unanswered requests are moving to a new channel, although the old one worked. Until this time, the
+    /// program does not see that as a lost connection.
     resends_until: Option<Nanos>,
     /// Counts the channels, except those that such a resend has opened.
     connections: u64,
@@ -89,8 +91,7 @@ pub(super) struct Session {
     close_sent: bool,
     /// The close ends only when the cluster has applied it, as that of a named session does.
     pub(super) wants_confirmation: bool,
-    /// The last channel went through a follower.
-    pub(super) forwarded: bool,
+    detour: Detour,
     /// The network protects this client's datagrams with the key of its credential.
     has_own_key: bool,
     pub(super) protocol: Protocol,
@@ -139,7 +140,7 @@ impl Session {
             DatagramHeader::new(DatagramKind::Data, settings.group, None, Leadership::default());
         Self {
             phase: Phase::Searching(Search::new(Nanos(0), epoch, None, settings.forward_after_ns)),
-            forwarded: false,
+            detour: Detour::new(),
             has_own_key: false,
             no_quorum: None,
             no_space: None,
@@ -326,10 +327,14 @@ impl Session {
         body: &[u8],
     ) -> Option<Reaction> {
         let (channel, body) = ChannelHeader::ref_from_prefix(body).ok()?;
-        let ours =
-            channel.session.get() == self.protocol.id.0 && channel.epoch.get() == self.end.epoch();
-        if !ours || !self.is_open() {
+        if channel.epoch.get() != self.end.epoch() || !self.is_open() {
             return None;
+        }
+        if channel.session.get() != self.protocol.id.0 {
+            return (channel.session.get() == NO_SESSION.0).then(|| {
+                self.on_direct_answer(now, from, header, kind, body);
+                Reaction::None
+            });
         }
         if from != self.end.peer() {
             if let Some(leader) = self.scout.successor(from, header, kind, body) {
@@ -399,7 +404,11 @@ impl Session {
                     return None;
                 }
                 self.seen.record(generation);
-                self.forwarded = search.through() == Some(from);
+                if search.through() == Some(from) {
+                    self.detour.begin(now);
+                } else {
+                    self.detour.end();
+                }
                 self.scout = Scout::welcomed(header, search.round_trip_bound_ns(now));
                 if !self.protocol.audit_welcome(header.leadership(), body) {
                     self.search(now, Some(from));
@@ -536,7 +545,7 @@ impl Session {
         self.waits_since = now;
         self.phase = Phase::Open;
         self.counters.lanes += 1;
-        self.counters.forwarded += u64::from(self.forwarded);
+        self.counters.forwarded += u64::from(self.detour.is_taken());
     }
 
     /// Looks for the leader, from `begin` on.
@@ -546,11 +555,17 @@ impl Session {
         self.protocol.epoch += 1;
         // A client that could not reach the last leader directly tries forwarding at once.
         let settings = &self.settings;
-        let patient = !self.forwarded || settings.forward_after_ns == u64::MAX;
+        let patient = !self.detour.is_taken() || settings.forward_after_ns == u64::MAX;
         let forward_after_ns = if patient { settings.forward_after_ns } else { 0 };
         let search = Search::new(begin, self.protocol.epoch, preferred, forward_after_ns)
             .with_round_trip(self.scout.round_trip_ns(&self.end));
         self.phase = Phase::Searching(search.with_leader_timeout(self.scout.leader_timeout_ns()));
+    }
+
+    /// Opens a new channel from `begin` on, while the program goes on sending.
+    fn reconnect_unnoticed(&mut self, begin: Nanos, preferred: Option<SocketAddr>) {
+        self.search(begin, preferred);
+        self.resends_until = Some(begin.plus(self.answer_timeout_ns()));
     }
 
     /// Extends a timeout to this many round trips, for a node that is far away.
@@ -590,6 +605,9 @@ impl Session {
         self.tick_close(now, handler);
         if self.is_open() && self.may_be_silent(now) {
             self.check_node(now, network);
+        }
+        if now >= self.detour.due() && self.is_open() {
+            self.try_direct_path(now, network);
         }
         let mut ask = None;
         if let Phase::Searching(search) = &mut self.phase {
@@ -774,9 +792,16 @@ impl Session {
             Phase::Open => {
                 let owed = self.outbox.tail() > self.end.acknowledged();
                 let silence = self.patience_ends(owed).min(self.probe_due(owed));
-                self.end.deadline().min(silence).min(self.scout_due()).min(closing)
+                let questions = self.scout_due().min(self.detour.due());
+                self.end.deadline().min(silence).min(questions).min(closing)
             }
         }
+    }
+
+    /// Like [`Session::deadline`], without the timers that only check on the nodes of an open channel.
+    pub(super) fn sharp_deadline(&self) -> Nanos {
+        let only_waits = self.is_open() && self.closing.is_none() && self.gathers_until().is_none();
+        if only_waits { self.end.deadline() } else { self.deadline() }
     }
 }
 

@@ -427,7 +427,8 @@ impl<N: LiveNetwork> UdpClient<N> {
         let due = self.client.deadline();
         let network = self.client.network();
         let soft = network.next_release().unwrap_or(Nanos(u64::MAX)).min(now.plus(wait_ns));
-        let deadlines = Deadlines { sharp: Some(due), soft: Some(soft) };
+        let sharp = self.client.sharp_deadline();
+        let deadlines = Deadlines { sharp: Some(sharp), soft: Some(soft.min(due)) };
         self.idler.idle(work, deadlines, now, network.descriptors(), || network.waits());
         work
     }

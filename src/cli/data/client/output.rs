@@ -46,6 +46,11 @@ impl Output {
         }
     }
 
+    /// Whether lines wait for a further [`Output::flush`].
+    pub(crate) fn has_pending(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
     pub(crate) fn is_backed_up(&self) -> bool {
         self.pending.len() >= BACKLOG_BYTES_MAX
     }

@@ -33,6 +33,10 @@ use crate::program::Program;
 
 /// How often an idle client is polled while it waits for input.
 const IDLE_POLL: Duration = Duration::from_millis(10);
+/// The longest wait for a reply while the thread that reads the input or writes the output is awaited too.
+const THREAD_POLL_NS: u64 = Nanos::MILLISECOND;
+/// The longest wait for a reply otherwise. A signal and the timeout are noticed this late at most.
+const SIGNAL_POLL_NS: u64 = 20 * Nanos::MILLISECOND;
 
 // Why an outcome is unknown.
 const SESSION_LOST: &str = "the session was lost";
@@ -256,7 +260,7 @@ impl Sender {
             let mut request = match next {
                 Next::Request(request) => request,
                 Next::Pending => {
-                    self.wait();
+                    self.wait_at_most(THREAD_POLL_NS);
                     continue;
                 }
                 Next::End => return Ok(()),
@@ -337,9 +341,14 @@ impl Sender {
         self.client.now() < deadline && !self.is_interrupted.load(Relaxed)
     }
 
-    /// Prints the replies so far, and waits briefly for more.
+    /// Prints the replies so far, and waits for more.
     fn wait(&mut self) {
-        self.client.turn_within(Nanos::MILLISECOND, |answer| self.replies.take(&answer));
+        let has_output = self.replies.output.has_pending();
+        self.wait_at_most(if has_output { THREAD_POLL_NS } else { SIGNAL_POLL_NS });
+    }
+
+    fn wait_at_most(&mut self, wait_ns: u64) {
+        self.client.turn_within(wait_ns, |answer| self.replies.take(&answer));
         self.replies.output.flush();
     }
 

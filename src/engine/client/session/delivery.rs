@@ -42,9 +42,10 @@ impl Session {
         self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
         self.hear_of_space(now, why == AnswerKind::NoSpace);
         let begin = now.plus(self.scout.retry_ns());
-        self.search(begin, None);
         if why == AnswerKind::BackPressure {
-            self.resends_until = Some(begin.plus(self.answer_timeout_ns()));
+            self.reconnect_unnoticed(begin, None);
+        } else {
+            self.search(begin, None);
         }
     }
 

@@ -85,3 +85,16 @@ fn carrier_takes_no_request_before_it_is_open() {
     session.become_carrier();
     assert!(!session.can_carry());
 }
+
+#[test]
+fn checks_on_a_silent_node_are_not_worth_staying_awake_for() {
+    let node = SocketAddr::from(([127, 0, 0, 1], 1));
+    let mut session = Session::new(ClientSettings::new(GroupId(1), vec![node], 1));
+    assert_eq!(session.sharp_deadline(), Nanos(0), "a hello is due");
+    session.phase = Phase::Open;
+    session.set_carries_requests(true);
+    session.waits_since = Nanos(0);
+    session.end.begin(Nanos(0), SessionId(1), 1, node);
+    assert_eq!(session.sharp_deadline(), session.end.deadline());
+    assert!(session.deadline() < session.sharp_deadline());
+}

@@ -123,6 +123,63 @@ fn a_client_that_reaches_one_follower_alone_is_served_through_it() {
 }
 
 #[test]
+fn forwarded_client_returns_to_the_leader_unnoticed_once_it_can_reach_it() {
+    for is_keyed in [false, true] {
+        let mut world = World::new(3, Faults::default(), 1);
+        world.wire.borrow_mut().keyed = is_keyed;
+        world.lead(1);
+        part(&world, 0, &[0]);
+        let mut user = User::new(&world, 0);
+        assert!(world.run(50_000, |world| user.poll(world.now) == ClientState::Open));
+        let connection = user.client.channel();
+        let mut stays_open_until = |world: &mut World, seconds: u64, is_busy: bool| {
+            world.run(usize::MAX, |world| {
+                if is_busy && world.now.0 % Nanos::SECOND < 2 * Nanos::MILLISECOND {
+                    user.send(600);
+                }
+                assert_eq!(user.poll(world.now), ClientState::Open);
+                world.now.0 >= seconds * Nanos::SECOND + 500 * Nanos::MILLISECOND
+            });
+            (user.client.node() == Some(address(0)), user.client.counters().lanes)
+        };
+        assert_eq!(stays_open_until(&mut world, 1, true), (false, 1), "asking costs no channel");
+        world.wire.borrow_mut().parted.clear();
+        assert_eq!(stays_open_until(&mut world, 3, is_keyed), (true, 2));
+        assert_eq!(user.client.channel(), connection);
+        user.assert_told();
+        assert_eq!(applied(&world), [user.sent; 3]);
+    }
+}
+
+#[test]
+fn commands_in_flight_during_the_return_to_the_leader_are_applied_once() {
+    for seed in 0..3 {
+        let faults = Faults { loss: 3, duplicate: 3, reorder_ns: 100_000 };
+        let mut world = World::new(3, faults, seed);
+        world.lead(1);
+        part(&world, 0, &[0]);
+        let mut users = [User::new(&world, 0)];
+        assert!(turn(&mut world, &mut users, 50_000, 10));
+        world.wire.borrow_mut().parted.clear();
+        let [user] = &mut users;
+        let has_returned = |user: &User| user.client.node() == Some(address(0));
+        world.run(usize::MAX, |world| {
+            // The client is busy from the moment that the leader has answered its question.
+            if world.nodes[0].core.counters.unknown_session_refusals > 0 {
+                user.send(600);
+            }
+            user.poll(world.now);
+            has_returned(user) || world.now.0 > 16 * Nanos::SECOND
+        });
+        assert!(has_returned(user) && user.client.unanswered() > 0, "seed {seed}");
+        assert!(turn(&mut world, &mut users, 50_000, 10));
+        users[0].assert_told();
+        assert!(world.run(50_000, |world| world.all_applied()));
+        assert_eq!(applied(&world), [users[0].sent; 3], "seed {seed}");
+    }
+}
+
+#[test]
 fn client_is_redirected_unless_it_needs_and_wants_forwarding() {
     let mut world = World::new(3, Faults::default(), 2);
     world.lead(1);

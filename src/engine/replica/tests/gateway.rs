@@ -163,7 +163,7 @@ fn session_with_a_full_queue_of_queries_does_not_delay_another() {
 }
 
 #[test]
-fn gateway_works_through_a_follower() {
+fn gateway_works_through_a_follower_until_it_reaches_the_leader() {
     let mut rig = Rig::new(world(NEWEST_LEVEL, Faults::default()));
     rig.world.wire.borrow_mut().parted.push([address(0), address(1000)]);
     let [key] = rig.open();
@@ -171,6 +171,14 @@ fn gateway_works_through_a_follower() {
     rig.gateway.send(key, b"b").unwrap();
     rig.until(|rig| rig.replies == [(key, b"a".to_vec()), (key, b"b".to_vec())]);
     assert!(rig.gateway.counters().forwarded > 0);
+
+    rig.world.wire.borrow_mut().parted.clear();
+    let lanes = rig.gateway.counters().lanes;
+    rig.until(|rig| rig.gateway.counters().lanes > lanes);
+    rig.until(|rig| rig.gateway.state(key) == Some(ClientState::Open));
+    rig.gateway.send(key, b"c").unwrap();
+    rig.until(|rig| rig.replies.len() == 3);
+    assert_eq!(rig.gateway.channel.node(), Some(address(0)));
 }
 
 #[test]
