@@ -169,7 +169,7 @@ fn commands_in_flight_during_the_return_to_the_leader_are_applied_once() {
                 user.send(600);
             }
             user.poll(world.now);
-            has_returned(user) || world.now.0 > 16 * Nanos::SECOND
+            has_returned(user) || world.now.0 > 4 * Nanos::SECOND
         });
         assert!(has_returned(user) && user.client.unanswered() > 0, "seed {seed}");
         assert!(turn(&mut world, &mut users, 50_000, 10));
