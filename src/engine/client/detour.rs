@@ -1,8 +1,9 @@
 //! Decides when a client whose traffic a follower forwards can go to the leader directly again.
 //!
 //! A short stall of the leader is enough to start forwarding, so the client keeps asking all members about a
-//! channel that cannot exist. A follower names the leader, and the leader refuses. That refusal shows
-//! that the direct path works in both directions, and the question does not disturb the open channel.
+//! channel that cannot exist. A follower names the leader, and the leader refuses. The question does not
+//! disturb the open channel. It goes in several full datagrams, and the leader must refuse each of them,
+//! so that the client does not leave a working follower for a path that loses many datagrams or the large ones.
 
 use core::net::SocketAddr;
 
@@ -12,6 +13,8 @@ use quorate_transport::stream::datagram::{DatagramHeader, DatagramKind};
 
 /// The session that the questions name. No session has this id.
 pub(super) const NO_SESSION: SessionId = SessionId(0);
+/// The datagrams of one question.
+pub(super) const COPIES: u32 = 8;
 /// The wait before the first question. It doubles with each one, so a path that comes and goes is seldom tried.
 const WAIT_MIN_NS: u64 = Nanos::SECOND;
 const WAIT_MAX_NS: u64 = 16 * Nanos::SECOND;
@@ -25,13 +28,15 @@ pub(super) struct Detour {
     due: Nanos,
     wait_ns: u64,
     asked_at: Nanos,
+    /// The leader's answers since then.
+    refusals: u32,
     /// The leader that a follower has named. The client's list of members may lack it.
     named: Option<SocketAddr>,
 }
 
 impl Detour {
     pub(super) fn new() -> Self {
-        Self { due: NEVER, wait_ns: WAIT_MIN_NS, asked_at: Nanos(0), named: None }
+        Self { due: NEVER, wait_ns: WAIT_MIN_NS, asked_at: Nanos(0), refusals: 0, named: None }
     }
 
     /// Whether the last channel went through a follower.
@@ -63,13 +68,14 @@ impl Detour {
         members: &[SocketAddr],
     ) -> impl Iterator<Item = SocketAddr> {
         self.asked_at = now;
+        self.refusals = 0;
         self.wait_ns = (2 * self.wait_ns).min(WAIT_MAX_NS);
         self.due = now.plus(self.wait_ns);
         let unlisted = self.named.filter(|leader| !members.contains(leader));
         members.iter().copied().chain(unlisted)
     }
 
-    /// Takes an answer to a question. Returns whether its sender is the leader of the open channel.
+    /// Takes an answer to a question. Returns whether its sender leads the open channel, and has answered every copy.
     pub(super) fn finds_leader(
         &mut self,
         channel: Leadership,
@@ -83,7 +89,9 @@ impl Detour {
         if kind == DatagramKind::Redirect {
             self.named = parse_redirect(body).ok().flatten();
         }
-        kind == DatagramKind::Refuse
+        let is_refusal = kind == DatagramKind::Refuse;
+        self.refusals = self.refusals.saturating_add(is_refusal.into());
+        is_refusal && self.refusals == COPIES
     }
 }
 
@@ -122,13 +130,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refusal_from_the_leader_of_a_forwarded_channel_counts() {
+    fn leader_of_a_forwarded_channel_must_refuse_every_copy_of_one_question() {
         let mut detour = Detour::new();
-        assert!(!answer(&mut detour, 4, DatagramKind::Refuse, b""));
+        let refuse = |detour: &mut Detour, term, copies| {
+            (0..copies).any(|_| answer(detour, term, DatagramKind::Refuse, b""))
+        };
         detour.begin(Nanos(0));
-        assert!(!answer(&mut detour, 3, DatagramKind::Refuse, b""));
+        detour.end();
+        assert!(!refuse(&mut detour, 4, COPIES));
+        detour.begin(Nanos(0));
+        assert!(!refuse(&mut detour, 3, COPIES));
+        assert!(!refuse(&mut detour, 4, COPIES - 1));
+        assert_eq!(detour.ask(Nanos(0), &[]).count(), 0);
+        assert!(!refuse(&mut detour, 4, COPIES - 1));
         assert!(!answer(&mut detour, 4, DatagramKind::Redirect, b"127.0.0.1:2"));
-        assert!(answer(&mut detour, 4, DatagramKind::Refuse, b""));
+        assert!(refuse(&mut detour, 4, 1));
     }
 
     #[test]

@@ -112,7 +112,7 @@ impl Scout {
     ) {
         self.asked_at = Some(now);
         let others = members.iter().copied().filter(|member| *member != end.peer());
-        ask_about_channel(end.session(), end.epoch(), others, template, network);
+        ask_about_channel(end.session(), end.epoch(), others, template, &[], network);
     }
 
     /// Whether other members may send datagrams about this channel.
@@ -140,12 +140,13 @@ impl Scout {
     }
 }
 
-/// Sends an empty heartbeat of a channel to `nodes`. One that does not serve the channel redirects or refuses.
+/// Sends a heartbeat of a channel to `nodes`. One that does not serve the channel redirects or refuses.
 pub(super) fn ask_about_channel(
     session: SessionId,
     epoch: u64,
     nodes: impl Iterator<Item = SocketAddr>,
     template: &DatagramHeader,
+    padding: &[u8],
     network: &mut impl Network,
 ) {
     let channel = ChannelHeader { session: session.0.into(), epoch: epoch.into() };
@@ -153,7 +154,7 @@ pub(super) fn ask_about_channel(
     header.kind = DatagramKind::Heartbeat as u8;
     header.flags |= FLAG_LANE;
     for node in nodes {
-        network.send(Destination::Address(node), &header, channel.as_bytes(), &[]);
+        network.send(Destination::Address(node), &header, channel.as_bytes(), padding);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Forwarding for clients that can reach a follower but not the leader, on the simulated network.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 
 use zerocopy::IntoBytes;
@@ -13,7 +14,7 @@ use quorate_transport::channel::claimant::ID_BIT;
 use quorate_transport::stream::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, HelloBody, parse,
 };
-use quorate_transport::stream::network::{Destination, Network};
+use quorate_transport::stream::network::{Destination, Network, PathOptions, Recipients};
 
 /// The first address number for clients.
 const CLIENTS: u16 = 1000;
@@ -151,8 +152,65 @@ fn forwarded_client_returns_to_the_leader_unnoticed_once_it_can_reach_it() {
     }
 }
 
+/// A network that states the size of its datagrams, as a socket does.
+struct WithPathSize(TestNetwork);
+
+impl Network for WithPathSize {
+    fn poll(&mut self) -> usize {
+        self.0.poll()
+    }
+    fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
+        self.0.datagram(index)
+    }
+    fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
+        self.0.send(to, header, prefix, bytes);
+    }
+    fn body_bytes(&self, prefix: usize) -> usize {
+        self.0.body_bytes(prefix)
+    }
+    fn path_options(&self) -> Option<PathOptions> {
+        Some(PathOptions::new(self.body_bytes(0) + size_of::<DatagramHeader>(), false))
+    }
+    fn send_on_path(
+        &mut self,
+        path: (Recipients<'_>, usize),
+        header: &DatagramHeader,
+        prefix: &[u8],
+        bytes: &[u8],
+    ) {
+        self.0.send_on_path(path, header, prefix, bytes);
+    }
+}
+
+#[test]
+fn forwarded_client_returns_only_by_a_path_that_carries_the_datagrams_of_its_channel() {
+    for (narrow, returns) in [(address(0), false), (address(CLIENTS), true)] {
+        let mut world = World::new(3, Faults::default(), 1);
+        world.lead(1);
+        world.wire.borrow_mut().narrow.push(narrow);
+        part(&world, 0, &[0]);
+        let settings = ClientSettings::new(GROUP, (0..3).map(address).collect(), 7);
+        let mut client = Client::new(settings, WithPathSize(network(&world, 0))).unwrap();
+        assert!(world.run(50_000, |world| {
+            client.poll(world.now, |_| {});
+            client.state() == ClientState::Open
+        }));
+        world.wire.borrow_mut().parted.clear();
+        if returns {
+            // The loss of this command's datagrams makes the channel lower its size.
+            client.send(&[0; 4000]).unwrap();
+        }
+        world.run(usize::MAX, |world| {
+            client.poll(world.now, |_| {});
+            client.node() == Some(address(0)) || world.now.0 > 1500 * Nanos::MILLISECOND
+        });
+        assert_eq!((client.node() == Some(address(0)), client.unanswered()), (returns, 0));
+    }
+}
+
 #[test]
 fn commands_in_flight_during_the_return_to_the_leader_are_applied_once() {
+    let mut moved_commands = 0;
     for seed in 0..3 {
         let faults = Faults { loss: 3, duplicate: 3, reorder_ns: 100_000 };
         let mut world = World::new(3, faults, seed);
@@ -163,20 +221,25 @@ fn commands_in_flight_during_the_return_to_the_leader_are_applied_once() {
         world.wire.borrow_mut().parted.clear();
         let [user] = &mut users;
         let has_returned = |user: &User| user.client.node() == Some(address(0));
+        let mut refusals = 0;
         world.run(usize::MAX, |world| {
-            // The client is busy from the moment that the leader has answered its question.
-            if world.nodes[0].core.counters.unknown_session_refusals > 0 {
+            // The client sends while the leader's answers to its question are on their way.
+            let before = refusals;
+            refusals = world.nodes[0].core.counters.unknown_session_refusals;
+            if refusals > before {
                 user.send(600);
             }
             user.poll(world.now);
             has_returned(user) || world.now.0 > 4 * Nanos::SECOND
         });
-        assert!(has_returned(user) && user.client.unanswered() > 0, "seed {seed}");
+        assert!(has_returned(user), "seed {seed}");
+        moved_commands += user.client.unanswered();
         assert!(turn(&mut world, &mut users, 50_000, 10));
         users[0].assert_told();
         assert!(world.run(50_000, |world| world.all_applied()));
         assert_eq!(applied(&world), [users[0].sent; 3], "seed {seed}");
     }
+    assert!(moved_commands > 0);
 }
 
 #[test]
