@@ -235,9 +235,11 @@ impl Survey {
         leaders.peek()?;
         for users in leaders {
             list(&mut lines, &users.sessions, "sessions", |it| match it.forwarded_by {
-                Some(node) => {
-                    format!("session {}, whose key node {node} hides by forwarding", it.session)
-                }
+                Some(node) => format!(
+                    "session {}, whose key is unknown while node {node} forwards it, so repair its \
+                     path to the leader",
+                    it.session
+                ),
                 None => format!("session {} at {}", it.session, it.address),
             });
             if let count @ 1.. = users.unconnected_sessions {
