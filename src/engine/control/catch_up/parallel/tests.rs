@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::catch_up::SnapshotRequest;
-use quorate_base::link::SnapshotPiece;
+use crate::catch_up::{MatchAnswer, SnapshotRequest};
+use quorate_base::link::{MatchQuestion, MatchReply, SnapshotPiece};
 use quorate_base::prng::Prng;
 use quorate_base::types::{Commit, Leadership};
 
@@ -135,4 +135,24 @@ fn snapshot_piece_answers_its_own_request_or_one_for_another_snapshot() {
     assert!(answers(64, 100));
     assert!(answers(32, 0));
     assert!(!answers(64, 0));
+}
+
+#[test]
+fn source_that_answers_the_divergence_question_at_once_gets_each_piece_straight_away() {
+    let leadership = Leadership::default();
+    let end = Position(0);
+    let question = MatchQuestion { number: 7, purpose: catch_up(), leadership, end, next: None };
+    // The time counts from the first of the two questions.
+    for (number, took_ns, is_near) in [(7, NEAR_NS - 1, true), (7, NEAR_NS, false), (6, 1, false)] {
+        let mut fetch = ParallelFetch::default();
+        fetch.ask(Nanos(0), SOURCE, CatchUpRequest::Match(question));
+        fetch.ask(Nanos(1), SOURCE, CatchUpRequest::Match(question));
+        let answer = MatchAnswer { number, reply: MatchReply::AskBelow(leadership), end };
+        fetch.answered(Nanos(took_ns), SOURCE, 0, CatchUpAnswer::Match(answer));
+        while fetch.poll().is_some() {}
+        fetch.ask(Nanos(took_ns), SOURCE, piece(0, catch_up()));
+        let sent: Vec<_> = core::iter::from_fn(|| fetch.poll()).collect();
+        let piece_alone = [ParallelOutput::Send(SOURCE, 0, piece(0, catch_up()))];
+        assert_eq!(sent == piece_alone, is_near, "after {took_ns} ns: {sent:?}");
+    }
 }

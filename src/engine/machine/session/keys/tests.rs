@@ -173,3 +173,11 @@ fn lease_lasts_while_it_is_renewed() {
     }
     assert_eq!((asked, keys.count), (3, 0));
 }
+
+#[test]
+fn clearing_keeps_the_limit_and_the_room() {
+    let mut keys = table();
+    keys.raise_room(2 * LIMIT);
+    keys.clear();
+    assert_eq!(keys.capacity(), [LIMIT as u64, 2 * LIMIT as u64, 0]);
+}

@@ -5,7 +5,7 @@ use crate::service::built_in::book::command::{LEVELS_FULL, ORDERS_FULL, UNIT_TOO
 use crate::service::hash::Fingerprint;
 use crate::service::{Book, BookLimits, Capacity, ServiceKind};
 use quorate_base::frame::capacity::LimitId;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_10, LEVEL_11};
 use quorate_base::frame::payload::TermStart;
 use quorate_base::frame::versions::ApplyStop;
 
@@ -287,5 +287,25 @@ fn service_keeps_its_own_limits_names_max_and_events_max() {
         let named: Vec<_> =
             all.map(|it| (it.name, it.room)).filter(|it| it.0.ends_with(own)).collect();
         assert_eq!(named, [(own, 3), (alias, 600_000)]);
+    }
+}
+
+#[test]
+fn only_an_empty_batch_that_confirms_the_last_reply_releases_it_and_only_from_level_11() {
+    let resent = batch(&[b"one"]);
+    for (level, received, bytes, is_released) in [
+        (LEVEL_11, 1, &[][..], true),
+        (LEVEL_10, 1, &[], false),
+        (LEVEL_11, 0, &[], false),
+        (LEVEL_11, 1, &resent, false),
+    ] {
+        let mut log = at_level(level, Echo::new(), SMALL);
+        let who = opened(log.open(1));
+        log.command(who, 1, 0, b"one");
+        let outcome = log.send(Kind::CommandBatch, who, 1, received, bytes);
+        let case = format!("level {level}, received {received}, {} bytes", bytes.len());
+        assert_eq!(log.reply(who, 1).is_none(), is_released, "{case}");
+        assert_eq!(outcome == Outcome::None, is_released, "{case}");
+        assert_eq!(log.state.service().seen().count, 1, "{case}");
     }
 }

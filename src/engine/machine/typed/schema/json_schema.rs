@@ -410,6 +410,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_request_may_leave_out_the_name_of_its_form() {
+        for (key, count) in [("command@2", 3), ("query@2", 3), ("reply@2", 2), ("event@2", 2)] {
+            let mut schema = Schema { reply: Shape::Type(key.into()), ..Schema::default() };
+            schema.types.insert(key.into(), Shape::Bool);
+            schema.changed.insert(key.into(), (2, Shape::String, 1));
+            let document = schema.to_json_schema();
+            let mut definitions = document["$defs"].as_object().unwrap().values();
+            let forms = definitions.find_map(|it| it["anyOf"].as_array()).unwrap();
+            assert_eq!(forms.len(), count, "{key}");
+        }
+    }
+
+    #[test]
     fn undefined_and_cyclic_types_of_another_program_are_described() {
         let named = |key: &str| Box::new(Shape::Type(key.into()));
         let mut schema =

@@ -141,6 +141,26 @@ fn changed_state_is_refused_and_additions_are_accepted() {
 }
 
 #[test]
+fn since_and_added_replace_each_other_only_in_the_state_and_for_the_same_version() {
+    macro_rules! holds {
+        ($time:ty) => {
+            stored!(3 { struct Hold { sum: u64, at: $time } } holds: Map<u64, Hold>)
+        };
+    }
+    macro_rules! order {
+        ($time:ty) => {
+            Schema { version: 3, ..command!({ struct Order { sum: u64, at: $time } } Order) }
+        };
+    }
+    assert_eq!(holds!(Added<2, u8>).can_read(&holds!(Since<2, u8>)), Ok(()));
+    assert_eq!(holds!(Since<2, u8>).can_read(&holds!(Added<2, u8>)), Ok(()));
+    assert_refused(&holds!(Since<2, u8>), &holds!(Added<3, u8>), "Hold.at: was ");
+    assert_refused(&holds!(Since<2, u8>), &holds!(Since<3, u8>), "Hold.at: was ");
+    assert_refused(&holds!(Since<2, u8>), &holds!(Added<2, i8>), "Hold.at: was u8, and is now i8");
+    assert_refused(&order!(Since<2, u8>), &order!(Added<2, u8>), "Order.at: was ");
+}
+
+#[test]
 fn types_that_cannot_be_read_back_are_named() {
     types! {
         struct Note { #[serde(skip_serializing_if = "Option::is_none")] text: Option<u8>, id: u8 }

@@ -215,3 +215,24 @@ impl Order {
 fn bytes(text: &str) -> Vec<u8> {
     text.chars().map(|it| it as u8).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::Tally;
+    use super::*;
+
+    #[test]
+    fn dropped_entries_count_as_one_refused_entry_until_the_wait_ends() {
+        let party = IdentityName::parse(b"venue").unwrap();
+        let mut register = Register::default();
+        let mut tally = Tally { line: 1, ..Tally::default() };
+        tally.sizes[Shelf::Awaited as usize] = 5;
+        tally.sizes[Shelf::Refused as usize] = 3;
+        register.tallies.insert(party, tally);
+        assert_eq!(register.awaited(party), Some((8, 3)));
+        register.tallies.insert(party, Tally { line: 1, has_overflowed: true, ..Tally::default() });
+        assert_eq!(register.awaited(party), Some((1, 1)));
+        register.end_wait(party, false);
+        assert_eq!(register.awaited(party), Some((0, 0)));
+    }
+}
