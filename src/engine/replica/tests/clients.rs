@@ -607,3 +607,12 @@ fn hello_without_a_client_id_opens_no_session() {
         assert_eq!(world.nodes[0].core.state.sessions().count(), sessions);
     }
 }
+
+#[test]
+fn leader_that_loses_its_quorum_tells_an_idle_client_once() {
+    let (mut world, _idle) = after_one_command(9);
+    world.wire.borrow_mut().cut_off = vec![address(1), address(2)];
+    assert_eq!(world.nodes[0].core.counters.no_quorum_refusals, 0);
+    world.run(20_000, |_| false);
+    assert_eq!(world.nodes[0].core.counters.no_quorum_refusals, 1);
+}

@@ -535,3 +535,21 @@ fn pending_queries_are_bounded_and_deduplicated() {
     assert_eq!(numbers, (1..=LOCAL_QUERIES_MAX as u64).collect::<Vec<_>>(), "once, in order");
     assert!(heard.iter().all(|(_, outcome)| *outcome == Some(LocalOutcome::Behind)));
 }
+
+#[test]
+fn query_without_a_bound_refreshes_only_an_old_read_index() {
+    let mut world = whole(1);
+    let mut reader = reader(&world);
+    let mut known_at = |world: &mut World| {
+        let (_, lag, _) = ask(world, &mut reader, 1, ReadConsistency::default());
+        world.run(50, |_| false);
+        lag.lag_ns.map(|lag_ns| lag.given_at.0 - lag_ns)
+    };
+    assert_eq!(known_at(&mut world), None);
+    let first = known_at(&mut world);
+    assert_eq!(known_at(&mut world), first);
+    let heartbeat_ns = world.nodes[1].core.settings.heartbeat_ns;
+    world.run((heartbeat_ns / STEP_NS) as usize, |_| false);
+    assert_eq!(known_at(&mut world), first);
+    assert!(known_at(&mut world) > first);
+}
