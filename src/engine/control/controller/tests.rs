@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::cluster::skip::{PauseReport, SkipMessage};
-use crate::datagram::Sender;
+use crate::datagram::{Release, Sender};
 use crate::election::rig::{leadership, member, recency};
 use crate::forced_recovery::precedence::HistoryNotice;
 use crate::message::Message;
@@ -155,6 +155,16 @@ fn node_claims_not_to_have_applied_a_command_only_once_its_panic_is_stored() {
 }
 
 #[test]
+fn last_panic_is_still_known_after_a_later_pause() {
+    let mut controller = controller();
+    assert_eq!(controller.skips().last_panic(), None);
+    panic_on_entry(&mut controller);
+    let later = EntryId { sequence: Sequence(8), ..ENTRY };
+    controller.skips.pause_before(later, false, None, Position(768), None);
+    assert_eq!(controller.skips().last_panic(), Some((ENTRY, PanicText::new("overflow"))));
+}
+
+#[test]
 fn core_hears_of_a_skip_only_once_it_is_stored() {
     let resolution = Resolution { entry: ENTRY, skip: true };
     let record = Record::Resolution { resolution, is_new_skip: true, ends_pause: false };
@@ -212,5 +222,23 @@ fn unlisted_node_is_believed_only_if_it_speaks_for_another_history() {
     ] {
         let admission = controller().receive(NOW, address(UNLISTED), &datagram);
         assert_eq!(admission != Admission::Rejected, is_believed, "{datagram:?}");
+    }
+}
+
+#[test]
+fn peer_counts_as_finalizing_only_if_it_says_so_in_this_generation() {
+    let own = leadership(1);
+    let other = Leadership { generation: Generation { counter: 2, random: 9 }, ..own };
+    for (leadership, finalizing, counts) in
+        [(own, true, true), (own, false, false), (other, true, false)]
+    {
+        let mut datagram = message(PEER, leadership, None);
+        let Datagram::Election(_, sender) = &mut datagram else { unreachable!() };
+        sender.release =
+            Some(Release { feature_level: NEWEST_LEVEL, service_versions: None, finalizing });
+        let mut controller = controller();
+        controller.receive(NOW, address(PEER), &datagram);
+        assert_eq!(controller.levels().of(PEER), Some(NEWEST_LEVEL));
+        assert_eq!(controller.levels().has_finalizing_marker(PEER), counts, "{datagram:?}");
     }
 }

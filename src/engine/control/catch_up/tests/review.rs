@@ -78,6 +78,26 @@ fn relay_that_gains_nothing_frees_the_link() {
 }
 
 #[test]
+fn relay_with_a_source_keeps_the_link_only_while_its_log_grows() {
+    for grows in [true, false] {
+        let (mut catch_up, start) = crossing();
+        let (number, _) = match_up(&mut catch_up, start, CATCH_UP(), 0, END);
+        stands(&mut catch_up, start, number, 0);
+        let mut now = start;
+        for piece in 0..6 {
+            now = now.plus(Nanos::SECOND);
+            if grows {
+                bytes(&mut catch_up, now, number, piece * PIECE, PIECE, END);
+                stands(&mut catch_up, now, number, (piece + 1) * PIECE);
+            }
+            catch_up.review(now, Position(END));
+        }
+        assert_eq!(source(&catch_up), Some(3));
+        assert_eq!(catch_up.is_relay(now), grows);
+    }
+}
+
+#[test]
 fn member_stays_with_its_relay_until_that_is_level() {
     let mut catch_up = standby();
     catch_up.note_relay(Nanos(0), NodeId(2), true);
