@@ -151,3 +151,15 @@ impl Service for Probe {
         self.inner.state_hash()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::built_in::echo::Echo;
+
+    #[test]
+    fn admission_sees_the_kinds_of_the_wrapped_service() {
+        let probe = Probe::new(Box::new(Echo::new()));
+        assert_eq!([b"a", b"b"].map(|command| probe.command_kind(command)), [97, 98]);
+    }
+}

@@ -2,8 +2,11 @@
 
 use super::level_9::line;
 use super::level_10::TOO_LATE;
-use super::{Command, Line};
+use super::{Command, Line, message};
+use crate::fix::input::Request;
+use crate::fix::terms::Terms;
 use crate::service::fix_acceptor::Action;
+use crate::typed::Replicated;
 
 /// Whether the command has succeeded after `play`, at the levels 10 and 11.
 fn successes(play: impl Fn(&mut Line)) -> [bool; 2] {
@@ -140,5 +143,22 @@ fn report_of_an_order_also_ends_its_copy_that_a_cancel_named_only_by_the_order_i
         line.receive_next("35=8|11=X|37=V|150=0|39=0");
         line.receive_next(&format!("35=8|11=X|37=V|{report}"));
         assert_eq!(line.has_succeeded(), succeeds, "{report}");
+    }
+}
+
+#[test]
+fn counterparty_that_is_no_longer_dialled_leaves_nothing_of_its_line_behind() {
+    for level in [9, 10, 11] {
+        let mut line = line(level, None);
+        line.rest("X", "");
+        line.rest("Y", "");
+        line.cancel_x();
+        line.receive_next(TOO_LATE);
+        line.confirm_all();
+        line.request(Request::Disconnect);
+        assert!(!line.cluster.state().sessions.initiator.is_empty());
+        line.gateway = line.cluster.open(Some("venue"));
+        line.request(Request::Open(message("35=A|34=1|108=30|141=Y"), Terms::default()));
+        assert!(line.cluster.state().sessions.initiator.is_empty(), "level {level}");
     }
 }
