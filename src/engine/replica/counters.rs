@@ -272,3 +272,24 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         list_followers(&self.shared, &self.settings, role == CoreRole::Leader);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use quorate_base::link::SharedWords;
+
+    #[test]
+    fn only_a_full_log_that_cannot_grow_counts_as_a_lack_of_space() {
+        let shared: Shared = Arc::new(SharedWords::default());
+        for (no_room, blocked, refusals) in
+            [(false, 0, 0), (true, 0, 0), (false, 1, 0), (true, 1, 1)]
+        {
+            let mut counters = Counters::default();
+            shared.words().segments_blocked.store(blocked, Relaxed);
+            assert_eq!(counters.lacks_space(no_room, &shared), refusals == 1);
+            assert_eq!(counters.no_space_refusals, refusals, "{no_room}, {blocked}");
+        }
+    }
+}

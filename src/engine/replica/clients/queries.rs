@@ -170,3 +170,75 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_machine::service::built_in::echo::Echo;
+    use quorate_machine::session::StateLimits;
+
+    const FIRST: QueryId = QueryId { asker: 2, number: 1, mark: 0, is_local: true };
+    const SECOND: QueryId = QueryId { number: 2, mark: 9, ..FIRST };
+
+    /// The request says what happens to the query.
+    fn run(asked: Asked<'_>, query: &mut (dyn FnMut() + Send)) -> Ran {
+        query();
+        let ns = if asked.request == b"slow" { SLOW_NS } else { SLOW_NS - 1 };
+        Ran { has_panicked: asked.request == b"panic", ns }
+    }
+
+    fn queries() -> Queries {
+        Queries { runner: Some(run), kept: Kept::new(), ..Queries::default() }
+    }
+
+    /// The result, whether it comes from an earlier run, and whether it has any bytes.
+    fn ask(
+        queries: &mut Queries,
+        now: u64,
+        id: QueryId,
+        request: &[u8],
+    ) -> (Result<(), Rejection>, bool, bool) {
+        let mut state = State::new(Echo::new(), StateLimits::default());
+        let mut buffer = [0; 64];
+        let mut reply = Reply::new(&mut buffer);
+        let when = (Nanos(now), Seen::default());
+        let answered = queries.answer(&mut state, when, Asked { id, request }, &mut reply);
+        (answered.result, answered.is_kept, !reply.written().is_empty())
+    }
+
+    #[test]
+    fn only_the_resend_of_a_slow_query_gets_a_kept_answer() {
+        let mut queries = queries();
+        let generation = Generation::default();
+        assert_eq!(ask(&mut queries, 0, SECOND, b"quick"), (Ok(()), false, true));
+        assert_eq!(queries.rest_until, None);
+        assert_eq!(ask(&mut queries, 0, FIRST, b"slow"), (Ok(()), false, true));
+        assert_eq!(queries.rest_until, Some(Nanos(SLOW_NS + SLOW_NS / 4)));
+
+        assert!(queries.has_kept_answer(generation, || Some(FIRST)));
+        assert!(!queries.has_kept_answer(generation, || Some(SECOND)));
+        assert!(!queries.has_kept_answer(Generation { counter: 9, random: 9 }, || Some(FIRST)));
+        assert_eq!(ask(&mut queries, 0, FIRST, b"slow"), (Ok(()), true, true));
+        assert_eq!(ask(&mut queries, 0, SECOND, b"quick"), (Ok(()), false, true));
+    }
+
+    #[test]
+    fn query_that_stalls_another_node_is_rejected_and_its_repeats_are_for_a_while() {
+        let mut queries = queries();
+        let repeat = QueryId { number: 2, ..FIRST };
+        let rejected = (Err(Rejection::QUERY_TOO_SLOW), false, false);
+        queries.reject(Nanos(0), FIRST);
+        assert_eq!(ask(&mut queries, REPEATS_NS, FIRST, b"quick"), rejected);
+        assert_eq!(ask(&mut queries, REPEATS_NS - 1, repeat, b"quick"), rejected);
+        assert_eq!(ask(&mut queries, REPEATS_NS, repeat, b"quick"), (Ok(()), false, true));
+        assert_eq!(ask(&mut queries, 0, SECOND, b"quick"), (Ok(()), false, true));
+    }
+
+    #[test]
+    fn query_that_panics_is_counted_and_returns_no_bytes() {
+        let mut queries = queries();
+        let answer = ask(&mut queries, 0, FIRST, b"panic");
+        assert_eq!(answer, (Err(Rejection::QUERY_PANICKED), false, false));
+        assert_eq!(queries.panics, 1);
+    }
+}

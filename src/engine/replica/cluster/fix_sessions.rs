@@ -80,3 +80,100 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, Read, Write};
+
+    use crossbeam_channel::bounded;
+    use zerocopy::{FromZeros, IntoBytes};
+
+    use super::*;
+    use quorate_base::frame::FrameHeader;
+    use quorate_base::frame::payload::TermStart;
+    use quorate_base::types::{Term, Timestamp};
+    use quorate_machine::service::fix_acceptor::{FixAcceptor, Row};
+    use quorate_machine::service::{Context, Rejection, Reply};
+    use quorate_machine::session::StateLimits;
+
+    /// Enough sessions for a copy in two steps.
+    const SESSIONS: usize = 300;
+
+    struct Venue(Vec<Row>);
+
+    impl FixAcceptor for Venue {
+        fn operate(&mut self, _: &Context<'_>, _: &Operation) {}
+        fn accepts_fix(&self, _: u32) -> bool {
+            true
+        }
+        fn list_sessions(&mut self, add: &mut dyn FnMut(Row)) {
+            self.0.iter().copied().for_each(add);
+        }
+    }
+
+    impl Service for Venue {
+        fn name(&self) -> &'static str {
+            "venue"
+        }
+        fn begin(&mut self) {}
+        fn keep(&mut self) {}
+        fn roll_back(&mut self) {}
+        fn apply(&mut self, _: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+            Ok(())
+        }
+        fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+            Ok(())
+        }
+        fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
+            Ok(())
+        }
+        fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
+            Ok(())
+        }
+        fn state_hash(&self) -> u64 {
+            0
+        }
+        fn as_fix_acceptor(&mut self) -> Option<&mut dyn FixAcceptor> {
+            Some(self)
+        }
+    }
+
+    fn start_term(state: &mut State<Venue>, term: Term) {
+        let sequence = state.sequence().next();
+        let header = FrameHeader::new(32, Kind::TermStart, term, sequence, Timestamp(1));
+        state.apply_frame(Kind::TermStart, &header, TermStart::new_zeroed().as_bytes());
+    }
+
+    #[test]
+    fn control_gets_only_whole_copies_and_only_after_a_change_and_a_pause() {
+        let rows = (0..SESSIONS).map(|n| Row::new(format!("party-{n}").parse().unwrap()));
+        let mut state = State::new(Venue(rows.collect()), StateLimits::default());
+        let spare = bounded(1);
+        let copies = bounded(1);
+        let link = FixLink { operations: bounded(1).1, spare: spare.1, copies: copies.0 };
+        let mut fix = FixSessions { link: Some((link, Copier::default())), ..Default::default() };
+        spare.0.send(Table::default()).unwrap();
+        // Returns whether a copy is unfinished, and the size and the entry of one that has arrived.
+        let mut step = |now: u64, state: &mut State<Venue>| {
+            fix.publish(Nanos(now), state);
+            let copy = copies.1.try_recv().ok().map(|table| {
+                let summary = (table.rows.len(), table.entry);
+                spare.0.send(table).unwrap();
+                summary
+            });
+            (fix.is_copying(), copy)
+        };
+
+        assert_eq!(step(0, &mut state), (false, None), "nothing has changed");
+        start_term(&mut state, Term(1));
+        assert_eq!(step(0, &mut state), (true, None));
+        start_term(&mut state, Term(2));
+        assert_eq!(step(0, &mut state), (false, Some((SESSIONS, Sequence(1)))));
+
+        let due = COPY_INTERVAL_NS + SESSIONS as u64 * INTERVAL_PER_SESSION_NS;
+        assert_eq!(step(due - 1, &mut state), (false, None), "the pause has not ended");
+        assert_eq!(step(due, &mut state), (true, None));
+        assert_eq!(step(due, &mut state), (false, Some((SESSIONS, Sequence(2)))));
+        assert_eq!(step(10 * due, &mut state), (false, None), "nothing has changed");
+    }
+}

@@ -256,4 +256,16 @@ mod tests {
         room.shares.look(Nanos(0), Queue { waiting: 1 << 18, emitted: 1 << 18, ..queue });
         assert_eq!(room.cause(), Cause::Events);
     }
+
+    #[test]
+    fn idle_leader_looks_for_room_only_while_a_sender_waits() {
+        let now = Nanos(5);
+        let mut room = EventRoom::new(1);
+        assert_eq!(room.deadline(now), None);
+        room.timers_wait = true;
+        assert_eq!(room.deadline(now), Some(now.plus(CHECK_NS)));
+        room.timers_wait = false;
+        room.waiting.join(ChannelIndex(0), SessionId(2));
+        assert_eq!(room.deadline(now), Some(now.plus(CHECK_NS)));
+    }
 }

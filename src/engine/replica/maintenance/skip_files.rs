@@ -164,3 +164,45 @@ impl<F: TextFiles> Unapplied<F> {
         self.files.0.append(PAUSE_NAME, &lines).map(|()| true)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use core::cell::RefCell;
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use quorate_base::types::{Chain, Sequence};
+
+    const ENTRY: EntryId =
+        EntryId { sequence: Sequence(7), position: Position(640), checksum: Chain(9) };
+
+    #[derive(Default)]
+    struct Memory(RefCell<BTreeMap<String, String>>);
+
+    impl TextFiles for Memory {
+        fn read(&self, name: &str) -> io::Result<String> {
+            Ok(self.0.borrow().get(name).cloned().unwrap_or_default())
+        }
+        fn append(&self, name: &str, line: &str) -> io::Result<()> {
+            self.0.borrow_mut().entry(name.to_owned()).or_default().extend([line, "\n"]);
+            Ok(())
+        }
+        fn remove(&self, name: &str) -> io::Result<()> {
+            self.0.borrow_mut().remove(name);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn pause_after_a_panic_is_stored_with_its_cause_if_no_earlier_run_applied_the_entry() {
+        let cause = PanicText::new("overflow");
+        let since = Some(Position(704));
+        for (bound, is_proven) in [(640, true), (641, false)] {
+            let unapplied = Unapplied::new(SkipFiles(Memory::default()), Some(Position(bound)));
+            assert_eq!(unapplied.pause_after_panic(ENTRY, &cause, since).unwrap(), is_proven);
+            let pause = StoredPause { entry: ENTRY, since, cause: Some(cause) };
+            assert_eq!(unapplied.files.pause().unwrap(), is_proven.then_some(pause));
+            assert_eq!(unapplied.files.unapplied().unwrap(), is_proven.then_some(ENTRY));
+        }
+    }
+}

@@ -616,3 +616,16 @@ fn leader_that_loses_its_quorum_tells_an_idle_client_once() {
     world.run(20_000, |_| false);
     assert_eq!(world.nodes[0].core.counters.no_quorum_refusals, 1);
 }
+
+#[test]
+fn idle_client_reports_no_work_so_that_its_program_can_sleep() {
+    let mut world = World::new(3, Faults::default(), 9);
+    world.lead(1);
+    let mut client = super::runs::connect(&mut world, super::runs::client_settings());
+    let mut busy_polls = 0;
+    world.run(10_000, |world| {
+        busy_polls += usize::from(client.poll(world.now, |_| {}) > 0);
+        false
+    });
+    assert!(busy_polls < 100, "{busy_polls} of 10,000 polls");
+}
